@@ -31,8 +31,8 @@ from benchmarks.measure import (
     throughput,
 )
 from benchmarks.workloads import THREADS
-from journal._core.job_queries import find_job, key_of, read_calls
-from journal._core.jobs import save_cursor
+from journal._core.jobs.changes import save_cursor
+from journal._core.jobs.reading import find_job, key_of, read_calls
 from journal._records import PRECEDING
 from journal._store import Write
 from journal.admin import Admin

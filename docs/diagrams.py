@@ -3,9 +3,9 @@
 import itertools
 import pathlib
 
-from journal._core.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
+from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
+from journal._core.jobs import states
 from journal._records import Guarantee, Phase
-from recovery import jobs
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"
@@ -27,8 +27,8 @@ def render() -> str:
 def job_diagram() -> list[str]:
     """Return a Mermaid diagram of the job statuses, with the events on the arrows."""
     lines = ["## Jobs", "", "```mermaid", "stateDiagram-v2", "    [*] --> pending: append"]
-    for before, after in itertools.product(jobs.STATUSES, repeat=2):
-        if events := [event for event, changes in jobs.TRANSITIONS.items() if changes.get(before) == after]:
+    for before, after in itertools.product(states.STATUSES, repeat=2):
+        if events := [event for event, changes in states.TRANSITIONS.items() if changes.get(before) == after]:
             lines.append(f"    {before} --> {after}: {', '.join(events)}")
     return [*lines, "```", ""]
 

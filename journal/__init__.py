@@ -5,13 +5,13 @@ and the outcome afterwards. If a crash leaves an intent without an outcome, the 
 recipient instead of repeating the call.
 """
 
-from journal._core.hooks import Reducer
-from journal._runtime.cancellation import AsyncSignal, Attempt, Signal, current_attempt
+from journal._core.log.hooks import Reducer
+from journal._runtime.attempts import AsyncSignal, Attempt, Signal, current_attempt
 from journal._runtime.locations import restore, verify
 from journal.aio import AsyncJournal, open_async
 from journal.app.application import App
 from journal.app.decorators import Effect
-from journal.app.jobs import Handler, Job
+from journal.app.handlers import Handler, Job
 from journal.errors import (
     CommitFailedError,
     CompactedCursorError,

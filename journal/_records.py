@@ -414,3 +414,12 @@ class OwnerRow(Stored, frozen=True):
     boot: str
     namespace: int
     lock_inode: int
+
+
+UNFINISHED: Final = ("pending", "running", "waiting", "parked")
+
+
+FINISHED: Final = ("completed", "cancelled")
+
+
+STATUSES: Final = UNFINISHED + FINISHED

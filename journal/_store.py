@@ -8,7 +8,7 @@ explicitly. A new feature adds tables and record types here, and no methods.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from hashlib import sha256
 from typing import Any, Final, Protocol, TypeVar
@@ -19,6 +19,7 @@ from journal._records import (
     ACCEPTED,
     CLEARED,
     ERASED,
+    FINISHED,
     INTENT,
     LATE,
     PRECEDING,
@@ -37,7 +38,6 @@ from journal._records import (
 )
 from journal.errors import CorruptRecordError
 from journal.values import Finding
-from recovery.jobs import FINISHED
 
 T = TypeVar("T")
 
@@ -59,7 +59,7 @@ HELD: Final = b"\x22"  # handler + cause + operation -> JobRecord, if workers ch
 BLOCKED: Final = b"\x23"  # digest of a key + job -> JobRecord, while it waits or is parked for that effect
 LOOKUPS: Final = b"\x24"  # effect name + due time + digest of the call -> CallRecord, if workers check the effect
 EVENTS: Final = b"\x25"  # job + name -> EventRecord
-QUEUES: Final = b"\x26"  # handler + order + operation -> JobRecord, while it blocks later jobs with that order
+ORDER_GROUPS: Final = b"\x26"  # handler + order + operation -> JobRecord, while it blocks later jobs with that order
 DUE: Final = b"\x27"  # handler + due time + operation -> JobRecord
 JOB_STATUSES: Final = b"\x28"  # status + handler + operation -> JobRecord
 JOBS: Final = b"\x29"  # job -> its last JobRecord
@@ -94,7 +94,7 @@ INDEX_TABLES: Final = {
     BLOCKED: "blocked",
     LOOKUPS: "lookups",
     EVENTS: "events",
-    QUEUES: "queues",
+    ORDER_GROUPS: "queues",
     DUE: "due",
     FINISH_TIMES: "finish_times",
     JOB_STATUSES: "job_statuses",
@@ -163,7 +163,7 @@ class OperationPage(msgspec.Struct, frozen=True):
     is_last: bool
 
 
-class Priority(IntEnum):
+class SpaceClass(IntEnum):
     """How much of a store's reserved space a write may use."""
 
     NEW_WORK = 0
@@ -192,7 +192,7 @@ class Write(msgspec.Struct, gc=False):
     guards: dict[bytes, int] = {}
     records: Sequence[LogRecord] = ()
     rows: Sequence[tuple[bytes, bytes | None]] = ()
-    priority: Priority = Priority.NEW_WORK
+    space_class: SpaceClass = SpaceClass.NEW_WORK
     rewrites: Sequence[tuple[int, LogRecord]] = ()
     answer: Any = None
     incarnation: str = ""
@@ -376,7 +376,7 @@ def _app_keys(record: AppRecord) -> Iterator[bytes]:
         if record.due_at is not None:
             yield DUE + handler + pack_u64(record.due_at) + operation
         if record.order and (record.owner or not is_finished):
-            yield QUEUES + handler + record.order + operation
+            yield ORDER_GROUPS + handler + record.order + operation
         if record.effect:
             yield BLOCKED + digest(record.effect) + job
         if is_finished:
@@ -482,3 +482,16 @@ def operation_json(position: int, record: OperationRecord) -> bytes:
     """Return a committed operation as an item of `OperationPage`."""
     fields = (record.stream, record.sequence, position, record.op_id, record.actor, record.at)
     return msgspec.json.encode((*fields, msgspec.Raw(record.payload or b"null"), not record.payload, record.epoch))
+
+
+def checked(rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield scanned rows. Raise `CorruptRecordError` at a corrupt one."""
+    for row in rows:
+        if row.problem is not None:
+            raise CorruptRecordError(row.position or None, row.problem)
+        yield row
+
+
+def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
+    """Yield a range of rows without the corrupt ones, so that a corrupt job does not stop the others."""
+    return (row for row in scan_range(reader, start, end, page) if row.problem is None)

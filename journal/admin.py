@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from journal._codec.keys import check_name
-from journal._core import erasure, jobs, monitoring, resolution, waits
-from journal._core.effects import nanoseconds
-from journal._core.job_queries import find_job_at
+from journal._core.jobs import changes, waits
+from journal._core.jobs.reading import find_job_at
+from journal._core.maintenance import erasure, monitoring, resolution
 from journal._core.requests import Steps
-from journal._core.validation import check_bool, check_int, check_reason
+from journal._core.validation import check_bool, check_int, check_reason, nanoseconds
 from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
@@ -123,14 +123,14 @@ class Admin:
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
     ) -> bool:
         """Resume a parked job, like `Job.retry`. Return `False` if the job is not parked."""
-        steps = jobs.retry(self._ctx, _finder(handler, id, expected_position), actor=actor, note=reason)
+        steps = changes.retry(self._ctx, _finder(handler, id, expected_position), actor=actor, note=reason)
         return self._act("retry", steps, actor, reason, handler=handler, op_id=str(id))
 
     def cancel(
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
     ) -> bool:
         """Cancel a job, like `Job.cancel`. Return `False` if the job has already finished."""
-        steps = jobs.cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
+        steps = changes.cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
     def deliver(
@@ -196,7 +196,7 @@ class Admin:
         Raises:
             ValueError: The handler is unknown, or a running worker still has it.
         """
-        return self._act("retire", jobs.retire(self._ctx, handler, reason, actor), actor, reason, handler=handler)
+        return self._act("retire", changes.retire(self._ctx, handler, reason, actor), actor, reason, handler=handler)
 
     def erase(
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
@@ -245,7 +245,7 @@ def _check_id(op_id: object) -> str:
     return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
 
 
-def _finder(handler: str, op_id: object, position: int | None, *, retired: bool = False) -> jobs.Find:
+def _finder(handler: str, op_id: object, position: int | None, *, retired: bool = False) -> changes.Find:
     position = None if position is None else check_int(position, "expected_position")
     return partial(
         find_job_at,

@@ -22,14 +22,17 @@ from uuid import UUID
 
 import msgspec
 
-from journal._core import operations as _operations, outbox, queries, recovery, resolution, retention, snapshots, steps
-from journal._core.effects import new_call
-from journal._core.hooks import Reducer
+from journal._core import recover
+from journal._core.effects import reading as effect_reading, steps
+from journal._core.effects.protocol import new_call
+from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
+from journal._core.log.hooks import Reducer
+from journal._core.maintenance import compaction, entries, pruning, resolution
 from journal._core.requests import Steps
 from journal._limits import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
 from journal._records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
-from journal._runtime.cancellation import AsyncSignal
+from journal._runtime.attempts import AsyncSignal
 from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
@@ -174,7 +177,7 @@ class AsyncJournal(JournalBase):
         See `Journal.append`. If the call is cancelled while it waits for its turn to write, nothing is written.
         """
         (result,) = await self._run(
-            _operations.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
+            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
         )
         return result
 
@@ -182,7 +185,7 @@ class AsyncJournal(JournalBase):
         self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
     ) -> list[Committed | AlreadyCommitted]:
         """Commit several operations atomically. See `Journal.append_all`."""
-        return await self._run(_operations.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
+        return await self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
 
     async def enqueue(
         self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = ""
@@ -212,12 +215,12 @@ class AsyncJournal(JournalBase):
 
     def read(self, stream: str | None = None, *, after: int = 0, limit: int | None = None) -> AsyncIterator[Committed]:
         """Yield the operations after a position, in log order. See `Journal.read`."""
-        pages = queries.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, queries.check_readable(stream, after))
+        pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
+        return self._iterate(pages, log_reading.check_readable(stream, after))
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[LogEntry]:
         """Yield the log records of any kind after a position. See `Journal.log`."""
-        return self._iterate(queries.log_pages(self._store, after, limit), queries.check_position(after))
+        return self._iterate(entries.log_pages(self._store, after, limit), log_reading.check_position(after))
 
     async def load(self, stream: str) -> Loaded[Any]:
         """Return a copy of a stream's current state. See `Journal.load`."""
@@ -225,19 +228,19 @@ class AsyncJournal(JournalBase):
 
     async def streams(self) -> list[str]:
         """Return the sorted names of all streams. See `Journal.streams`."""
-        return await self._run(queries.streams())
+        return await self._run(log_reading.streams())
 
     async def sequence(self, stream: str) -> int:
         """Return the sequence number of a stream's last operation. See `Journal.sequence`."""
-        return await self._run(queries.sequence(stream))
+        return await self._run(log_reading.sequence(stream))
 
     async def head(self) -> Cursor:
         """Return the last position of the log. See `Journal.head`."""
-        return Cursor(await self._run(queries.head()))
+        return Cursor(await self._run(log_reading.head()))
 
     async def wait(self, after: int, timeout: float | None = None) -> Cursor:  # noqa: ASYNC109 - part of the API
         """Wait for a commit after position `after`, and return the log's last position. See `Journal.wait`."""
-        return await self._run(queries.wait(self._ctx, self._handle.hooks, after, timeout))
+        return await self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
     @overload
     async def effect(
@@ -394,21 +397,21 @@ class AsyncJournal(JournalBase):
 
     async def record(self, key: Key) -> EffectRecord | None:
         """Return an effect's current state, or `None` if it has no record. See `Journal.record`."""
-        return await self._run(queries.record(key))
+        return await self._run(effect_reading.record(key))
 
     async def history(self, key: Key) -> list[EffectEvent]:
         """Return all events of an effect, in order. See `Journal.history`."""
-        return await self._run(queries.history(key))
+        return await self._run(effect_reading.history(key))
 
     async def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
         """Return the effects that failed or have an intent without an outcome. See `Journal.unfinished`."""
-        return [record async for record in self._iterate(queries.unfinished_pages(self._store, prefix))]
+        return [record async for record in self._iterate(effect_reading.unfinished_pages(self._store, prefix))]
 
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
     ) -> AsyncIterator[EffectRecord]:
         """Yield effect records, sorted by key. See `Journal.effects`."""
-        return self._iterate(queries.effect_pages(self._store, phase, prefix, after, limit))
+        return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 
     async def resolve(
         self, key: Key, outcome: Accepted[Any] | Uncertain | NotPerformed, *, expected_position: int, reason: str
@@ -422,7 +425,7 @@ class AsyncJournal(JournalBase):
 
     async def prune_effects(self, *, settled_before: int, keep: Callable[[EffectRecord], Any] | None = None) -> int:
         """Remove old accepted effects and step results, and return their number. See `Journal.prune_effects`."""
-        return await self._run(retention.prune_effects(self._ctx, settled_before, keep))
+        return await self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
     async def recover(
         self,
@@ -442,7 +445,7 @@ class AsyncJournal(JournalBase):
         See `Journal.recover`. If the call is cancelled, running effects finish and no more start.
         """
         return await self._run_detached(
-            recovery.recover(
+            recover.recover(
                 self._ctx,
                 self._handle.hooks,
                 from_cursor,
@@ -459,19 +462,19 @@ class AsyncJournal(JournalBase):
 
     async def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
         """Save a reader's position in the log under a name. See `Journal.save_cursor`."""
-        await self._run(_operations.save_cursor(self._ctx, name, cursor, stream))
+        await self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     async def cursor(self, name: str) -> Cursor:
         """Return the cursor saved under a name, or 0 if there is none. See `Journal.cursor`."""
-        return await self._run(_operations.cursor(name))
+        return await self._run(cursors.cursor(name))
 
     async def cursors(self) -> list[SavedCursor]:
         """Return all saved cursors, sorted by name. See `Journal.cursors`."""
-        return await self._run(_operations.cursors())
+        return await self._run(cursors.cursors())
 
     async def delete_cursor(self, name: str) -> None:
         """Delete a saved cursor, so that it no longer blocks `compact`. See `Journal.delete_cursor`."""
-        await self._run(_operations.delete_cursor(name))
+        await self._run(cursors.delete_cursor(name))
 
     async def compact(
         self,
@@ -487,20 +490,20 @@ class AsyncJournal(JournalBase):
         See `Journal.compact`. If the call is cancelled, use `floor` to check whether the compaction took effect.
         """
         return await self._run(
-            retention.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
+            compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
     async def floor(self, stream: str | None = None) -> Cursor:
         """Return the position through which a stream is compacted. See `Journal.floor`."""
-        return await self._run(queries.floor(stream))
+        return await self._run(log_reading.floor(stream))
 
     async def reset(self, stream: str) -> int:
         """Empty a stream, and return its new epoch (generation number). See `Journal.reset`."""
-        return await self._run(retention.reset(self._ctx, stream))
+        return await self._run(compaction.reset(self._ctx, stream))
 
     async def epoch(self, stream: str) -> int:
         """Return a stream's epoch, which is 1 plus the number of resets. See `Journal.epoch`."""
-        return await self._run(queries.epoch(stream))
+        return await self._run(log_reading.epoch(stream))
 
     async def stats(self) -> Stats:
         """Return record counts and sizes. See `Journal.stats`."""

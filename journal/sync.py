@@ -16,14 +16,17 @@ from itertools import chain
 from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
-from journal._core import operations as _operations, outbox, queries, recovery, resolution, retention, snapshots, steps
-from journal._core.effects import new_call
-from journal._core.hooks import Reducer
+from journal._core import recover
+from journal._core.effects import reading as effect_reading, steps
+from journal._core.effects.protocol import new_call
+from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
+from journal._core.log.hooks import Reducer
+from journal._core.maintenance import compaction, entries, pruning, resolution
 from journal._core.requests import Steps
 from journal._core.validation import check_bool
 from journal._limits import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
 from journal._records import AT_MOST_ONCE, IDEMPOTENT
-from journal._runtime.cancellation import Signal
+from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.sync_driver import SyncDriver
 from journal.errors import Key, NotPerformed
@@ -175,7 +178,7 @@ class Journal(JournalBase):
             SequenceConflictError: The stream's sequence is not `expected`.
         """
         (result,) = self._run(
-            _operations.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
+            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
         )
         return result
 
@@ -183,7 +186,7 @@ class Journal(JournalBase):
         self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
     ) -> list[Committed | AlreadyCommitted]:
         """Commit `(op_id, operation)` pairs atomically, and return a result for each. The rules of `append` apply."""
-        return self._run(_operations.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
+        return self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
 
     def enqueue(self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "") -> None:
         """Put an operation into the outbox as part of the application's transaction. PostgreSQL only.
@@ -237,8 +240,8 @@ class Journal(JournalBase):
             InvalidOperationError: The next operation does not decode as the `operation` type.
             CorruptRecordError: The next operation is corrupt.
         """
-        pages = queries.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, queries.check_readable(stream, after))
+        pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
+        return self._iterate(pages, log_reading.check_readable(stream, after))
 
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[LogEntry]:
         """Yield up to `limit` records of any kind after a position, corrupt ones included. Values are plain JSON.
@@ -246,7 +249,7 @@ class Journal(JournalBase):
         Raises:
             InvalidCursorError: `after` is outside the log.
         """
-        return self._iterate(queries.log_pages(self._store, after, limit), queries.check_position(after))
+        return self._iterate(entries.log_pages(self._store, after, limit), log_reading.check_position(after))
 
     def load(self, stream: str) -> Loaded[Any]:
         """Return a copy of the stream's state as of its last operation.
@@ -262,15 +265,15 @@ class Journal(JournalBase):
 
     def streams(self) -> list[str]:
         """Return the sorted names of all streams, including those that are empty after a reset."""
-        return self._run(queries.streams())
+        return self._run(log_reading.streams())
 
     def sequence(self, stream: str) -> int:
         """Return the sequence number of the stream's last operation, or 0 for an unknown or newly reset stream."""
-        return self._run(queries.sequence(stream))
+        return self._run(log_reading.sequence(stream))
 
     def head(self) -> Cursor:
         """Return the last position of the log, or 0 if it is empty."""
-        return Cursor(self._run(queries.head()))
+        return Cursor(self._run(log_reading.head()))
 
     def wait(self, after: int, timeout: float | None = None) -> Cursor:
         """Wait until any process commits a record after position `after`, then return the log's last position.
@@ -281,7 +284,7 @@ class Journal(JournalBase):
         Raises:
             InvalidCursorError: `after` is outside the log.
         """
-        return self._run(queries.wait(self._ctx, self._handle.hooks, after, timeout))
+        return self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
     @overload
     def effect(
@@ -463,11 +466,11 @@ class Journal(JournalBase):
 
         Raise `EffectPrunedError` if the effect was pruned.
         """
-        return self._run(queries.record(key))
+        return self._run(effect_reading.record(key))
 
     def history(self, key: Key) -> list[EffectEvent]:
         """Return all events of an effect, in order. A pruned key raises `EffectPrunedError`."""
-        return self._run(queries.history(key))
+        return self._run(effect_reading.history(key))
 
     def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
         """Return the effects that failed or have an intent without an outcome, sorted by key.
@@ -478,7 +481,7 @@ class Journal(JournalBase):
         Raises:
             CorruptRecordError: The key of a corrupt effect cannot be read.
         """
-        return list(self._iterate(queries.unfinished_pages(self._store, prefix)))
+        return list(self._iterate(effect_reading.unfinished_pages(self._store, prefix)))
 
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
@@ -491,7 +494,7 @@ class Journal(JournalBase):
             ValueError: `phase` is not "intent", "accepted", "uncertain" or "failed".
             CorruptRecordError: A corrupt record was skipped. This is raised after all others were yielded.
         """
-        return self._iterate(queries.effect_pages(self._store, phase, prefix, after, limit))
+        return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 
     def resolve(
         self, key: Key, outcome: Accepted[Any] | Uncertain | NotPerformed, *, expected_position: int, reason: str
@@ -535,7 +538,7 @@ class Journal(JournalBase):
             settled_before: Only results recorded before this time are removed. In nanoseconds since the Unix epoch.
             keep: Called with each effect's record. It returns true to keep the effect.
         """
-        return self._run(retention.prune_effects(self._ctx, settled_before, keep))
+        return self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
     def recover(
         self,
@@ -582,7 +585,7 @@ class Journal(JournalBase):
             Exception: Raised by `intents` or a policy. Recovery has completed the earlier operations.
         """
         return self._run(
-            recovery.recover(
+            recover.recover(
                 self._ctx,
                 self._handle.hooks,
                 from_cursor,
@@ -607,19 +610,19 @@ class Journal(JournalBase):
             InvalidCursorError: The cursor is outside the log.
             CompactedCursorError: An operation after it was compacted.
         """
-        self._run(_operations.save_cursor(self._ctx, name, cursor, stream))
+        self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     def cursor(self, name: str) -> Cursor:
         """Return a saved cursor, or 0 if there is none with this name."""
-        return self._run(_operations.cursor(name))
+        return self._run(cursors.cursor(name))
 
     def cursors(self) -> list[SavedCursor]:
         """Return all saved cursors, sorted by name."""
-        return self._run(_operations.cursors())
+        return self._run(cursors.cursors())
 
     def delete_cursor(self, name: str) -> None:
         """Delete a saved cursor, so that it no longer blocks `compact`. An unknown name is ignored."""
-        self._run(_operations.delete_cursor(name))
+        self._run(cursors.delete_cursor(name))
 
     def compact(
         self,
@@ -650,7 +653,7 @@ class Journal(JournalBase):
                 still needs one of the operations.
         """
         return self._run(
-            retention.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
+            compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
     def floor(self, stream: str | None = None) -> Cursor:
@@ -658,7 +661,7 @@ class Journal(JournalBase):
 
         Without `stream`, return the highest such position among all streams.
         """
-        return self._run(queries.floor(stream))
+        return self._run(log_reading.floor(stream))
 
     def reset(self, stream: str) -> int:
         """Empty a stream, and return its new epoch (generation number). An unknown stream stays in epoch 1.
@@ -669,11 +672,11 @@ class Journal(JournalBase):
         Raises:
             InvalidCompactionError: The stream has an unfinished job.
         """
-        return self._run(retention.reset(self._ctx, stream))
+        return self._run(compaction.reset(self._ctx, stream))
 
     def epoch(self, stream: str) -> int:
         """Return the stream's epoch, a number that starts at 1 and increases by 1 with each `reset`."""
-        return self._run(queries.epoch(stream))
+        return self._run(log_reading.epoch(stream))
 
     def stats(self) -> Stats:
         """Return counts and sizes. This scans the indexes."""

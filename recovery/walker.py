@@ -35,7 +35,7 @@ class HaltedError(Exception):
     """Raised to end an operation because an earlier one has stopped."""
 
 
-class Effect(msgspec.Struct):
+class PlannedEffect(msgspec.Struct):
     """An effect that `intents` returned for an operation.
 
     Attributes:
@@ -58,7 +58,7 @@ class Operation(msgspec.Struct):
     """
 
     committed: Any
-    effects: list[Effect] = []
+    effects: list[PlannedEffect] = []
     iterator: Iterator[Any] | None = None
     unfinished: Sequence[bytes] = ()
     outcomes: list[str] = []
@@ -203,7 +203,7 @@ class Walker(abc.ABC):
     def _plan(self, committed: Any, intents: Any) -> Operation:
         if type(intents) is list or isinstance(intents, Sequence):
             if len(intents) == 1 and type(intent := intents[0]) is Intent:
-                return Operation(committed, [Effect(intent, self.prepare(intent, committed.position))])
+                return Operation(committed, [PlannedEffect(intent, self.prepare(intent, committed.position))])
             operation = Operation(committed)
             seen: dict[bytes, Any] = {}
             for intent in intents:
@@ -223,7 +223,7 @@ class Walker(abc.ABC):
         call = self.prepare(intent, operation.committed.position)
         first = seen.setdefault(call.encoded_key, call)
         if first is call or first.guarantee != call.guarantee or call.request not in (None, first.request):
-            operation.effects.append(Effect(intent, call))
+            operation.effects.append(PlannedEffect(intent, call))
 
     def _run(self, operation: Operation) -> Steps[None]:
         stop: _Stop | BaseException | None
@@ -315,7 +315,7 @@ class Walker(abc.ABC):
                 raise
         return True
 
-    def _next_to_start(self, effects: list[Effect], start: int) -> Steps[Effect | None]:
+    def _next_to_start(self, effects: list[PlannedEffect], start: int) -> Steps[PlannedEffect | None]:
         """Return the next effect to run, from `effects[start:]` or a later operation, or `None` if that is unknown.
 
         Its intent can be committed together with the outcome of the current effect, which saves a commit.
@@ -336,7 +336,7 @@ class Walker(abc.ABC):
                     return effect
         return None
 
-    def _ask(self, name: str, operation: Operation, effect: Effect, status: Status) -> Steps[str]:
+    def _ask(self, name: str, operation: Operation, effect: PlannedEffect, status: Status) -> Steps[str]:
         answer = self._policies[name]
         if not isinstance(answer, str):
             self.check_halted(operation.committed.position)
@@ -366,30 +366,30 @@ class Walker(abc.ABC):
 
     @abc.abstractmethod
     def prepare(self, intent: Intent, position: int) -> Any:
-        """Validate an intent of the operation at a position, and return the value for `Effect.call`."""
+        """Validate an intent of the operation at a position, and return the value for `PlannedEffect.call`."""
 
     @abc.abstractmethod
     def prefetch(self, operations: list[Operation]) -> Steps[None]:
-        """Look up the operations' effects together, and set `Operation.unfinished` and `Effect.is_accepted`."""
+        """Look up the operations' effects together, and set `Operation.unfinished` and `PlannedEffect.is_accepted`."""
 
     @abc.abstractmethod
-    def look_up(self, effect: Effect) -> Steps[Status]:
+    def look_up(self, effect: PlannedEffect) -> Steps[Status]:
         """Return an effect's current status: "new", "unfinished", "reused" or "uncertain"."""
 
     @abc.abstractmethod
-    def settle(self, effect: Effect, following: Effect | None) -> Steps[Any]:
+    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Any]:
         """Reuse, run or reconcile `effect`. A successful run's commit may include the intent of `following`."""
 
     @abc.abstractmethod
-    def status_of(self, effect: Effect, state: Any) -> Status:
+    def status_of(self, effect: PlannedEffect, state: Any) -> Status:
         """Return the `Status` for the `state` that `settle` returned."""
 
     @abc.abstractmethod
-    def status_of_error(self, effect: Effect, error: Exception) -> Steps[Status]:
+    def status_of_error(self, effect: PlannedEffect, error: Exception) -> Steps[Status]:
         """Return the `Status` for an exception from `settle`. Re-raise errors that are not specific to the effect."""
 
     @abc.abstractmethod
-    def withdraw(self, effects: list[Effect]) -> Steps[None]:
+    def withdraw(self, effects: list[PlannedEffect]) -> Steps[None]:
         """Record "not-started" for each of `effects` whose intent was committed in advance, but that never ran."""
 
     @abc.abstractmethod
@@ -397,7 +397,7 @@ class Walker(abc.ABC):
         """Return the key of an orphaned effect: one that is unfinished and is not among the operation's effects."""
 
     @abc.abstractmethod
-    def mark_passed(self, effect: Effect) -> Steps[None]:
+    def mark_passed(self, effect: PlannedEffect) -> Steps[None]:
         """Record that `on_unresolved` answered "pass" for an effect, so that its operation cannot be compacted."""
 
     @abc.abstractmethod

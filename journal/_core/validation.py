@@ -7,7 +7,7 @@ import inspect
 import math
 from collections.abc import Iterable
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
-from typing import Any
+from typing import Any, Final
 
 from journal._codec.keys import check_name
 from journal._limits import REASON_BYTES_MAX, STREAM_BYTES_MAX
@@ -128,3 +128,12 @@ def describe_mistake(name: str, value: Any) -> str | None:
     if hasattr(kind, "add_done_callback"):
         return f"{name} returned a {kind.__name__}; wait for it and return its result"
     return None
+
+
+_DURATION_NS_MAX: Final = 1 << 61
+"""About 73 years. Longer durations are cut to this, so that a deadline fits into 64 bits."""
+
+
+def nanoseconds(seconds: float) -> int:
+    """Convert seconds to nanoseconds, rounding up."""
+    return math.ceil(min(seconds * 1_000_000_000, _DURATION_NS_MAX))

@@ -18,7 +18,7 @@ from journal._core import requests
 from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, Steps
 from journal._core.validation import is_coroutine_function
 from journal._records import EffectEntry
-from journal._runtime.cancellation import AsyncSignal
+from journal._runtime.attempts import AsyncSignal
 from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.group_commit import LoopCommits
 from journal._runtime.handle import Handle
@@ -220,8 +220,8 @@ class AsyncDriver(Driver, kw_only=True):
         handle.check(True)
         write = Pending(request)
         has_result, self.has_result = self.has_result, False
-        # After `has_acted`, a decision or a priority write ends an open intent, and so must not be cancelled.
-        must_commit = self.has_acted and (type(request) is Decision or request.priority > 0)  # type: ignore[union-attr]  # narrowed
+        # After `has_acted`, a decision or an outcome write ends an open intent, and so must not be cancelled.
+        must_commit = self.has_acted and (type(request) is Decision or request.space_class > 0)  # type: ignore[union-attr]  # narrowed
         self.has_acted = bool(self.leases)
         if not must_commit and not has_result:
             if self.is_abandoned:

@@ -13,10 +13,10 @@ import msgspec
 
 from journal._core.requests import Acquire, DeadlineError, Log, Pause, Progress
 from journal._records import EffectEntry
-from journal._runtime.cancellation import Signal
+from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle
 from journal._runtime.logs import milliseconds
-from journal._runtime.singleflight import InFlightCall, Scope, current_scope
+from journal._runtime.singleflight import CallScope, InFlightCall, current_scope
 
 _FIRST_PAUSE_SECONDS: Final = 0.0002
 """About the duration of a commit on a fast disk."""
@@ -50,15 +50,15 @@ class Driver(msgspec.Struct, eq=False):
         self.leases = leases
         return handle.in_flight.acquire(own)
 
-    def scope(self, attempt: EffectEntry | None) -> Scope:
+    def scope(self, attempt: EffectEntry | None) -> CallScope:
         """Return the `current_scope` for a callback. `attempt` is the effect's event for `run` and `reconcile`."""
         outer = current_scope.get()
         if outer is None:
-            return Scope(self.leases, self.handle.store.journal_id, attempt)
+            return CallScope(self.leases, self.handle.store.journal_id, attempt)
         calls = (*[call for call in outer.calls if not call.is_released], *self.leases)
         if attempt is None and len(calls) > len(self.leases):
-            return Scope(calls, outer.journal_id, outer.attempt)
-        return Scope(calls, self.handle.store.journal_id, attempt)
+            return CallScope(calls, outer.journal_id, outer.attempt)
+        return CallScope(calls, self.handle.store.journal_id, attempt)
 
     def log(self, request: Log) -> None:
         """Log an event."""

@@ -13,11 +13,12 @@ from typing import Any, NoReturn, Protocol, TypeVar
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import Codec
-from journal._core import hooks, late, outbox
-from journal._core.effects import EffectCall
-from journal._core.ledger import SETTLED, follow, phase_prefix
+from journal._core.effects import late
+from journal._core.effects.ledger import SETTLED, follow, phase_prefix
+from journal._core.effects.protocol import EffectCall
+from journal._core.log import hooks, outbox
+from journal._core.log.schemas import Schema
 from journal._core.requests import Context
-from journal._core.schemas import Schema
 from journal._core.validation import check_bool, check_function, check_int, check_seconds, check_time
 from journal._imports import import_late
 from journal._limits import MAP_BYTES_MAX, MAP_BYTES_MIN

@@ -12,7 +12,7 @@ from typing import Any, Final
 import structlog  # Not on first use: a child that is forked during an import would deadlock on the import lock.
 
 from journal._codec.keys import decode_key, encode_key, key_text
-from journal._core.job_queries import describe
+from journal._core.maintenance.entries import describe
 from journal._records import (
     ACCEPTED,
     INTENT,

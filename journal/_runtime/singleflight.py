@@ -81,7 +81,7 @@ class InFlightCall(msgspec.Struct, eq=False):
             raise _copy_error(self.error)
 
 
-class Scope(msgspec.Struct, frozen=True):
+class CallScope(msgspec.Struct, frozen=True):
     """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`."""
 
     calls: tuple[InFlightCall, ...]
@@ -89,7 +89,7 @@ class Scope(msgspec.Struct, frozen=True):
     attempt: EffectEntry | None
 
 
-current_scope: Final[ContextVar[Scope | None]] = ContextVar("journal_scope", default=None)
+current_scope: Final[ContextVar[CallScope | None]] = ContextVar("journal_scope", default=None)
 
 
 def enclosing_calls() -> list[InFlightCall]:

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from journal._core import requests
 from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, Steps
 from journal._records import EffectEntry
-from journal._runtime.cancellation import Signal
+from journal._runtime.attempts import Signal
 from journal._runtime.driver import Driver, call_each, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import POLL_SECONDS, ThreadCall, Wakeup
@@ -50,7 +50,7 @@ class SyncDriver(Driver):
                         # Logging may be slow. Log an outcome later, so that a failure first halts other operations.
                         # Log an intent now, so that the generator checks its deadline after the delay.
                         if type(answer) is Receipt:
-                            if answer.write.priority:
+                            if answer.write.space_class:
                                 unlogged = answer
                             else:
                                 handle.log.committed(answer, self.elapsed)

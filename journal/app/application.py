@@ -14,23 +14,23 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, over
 
 from journal import sync
 from journal._codec.payloads import Codec
-from journal._core import scheduling, waits
-from journal._core.calls import Policy
-from journal._core.execution import declaration
-from journal._core.job_queries import info_of, list_jobs
+from journal._core.jobs import queue, waits
+from journal._core.jobs.execution import declaration
+from journal._core.jobs.options import HandlerSpec, Policy
+from journal._core.jobs.reading import info_of, list_jobs
+from journal._core.log.schemas import Schema
 from journal._core.requests import Steps
-from journal._core.schemas import Schema
 from journal._core.validation import check_function, check_int, check_stream
+from journal._records import STATUSES
 from journal._runtime.async_driver import running_loop
 from journal._store import PAGE_RECORDS
 from journal.app.decorators import Effect, EffectDefinition, StepDefinition, durations, exception_types
 from journal.app.functions import Function
-from journal.app.jobs import Handler, typed_info
-from journal.app.runner import Registry
+from journal.app.handlers import Handler, typed_info
+from journal.app.registry import Registry
 from journal.app.session import PendingEvent, Session, Sessions, in_thread
-from journal.app.worker import SHUTDOWN_SECONDS, Worker
+from journal.app.worker.dispatcher import SHUTDOWN_SECONDS, Worker
 from journal.values import JobInfo, Recovered
-from recovery.jobs import STATUSES
 from recovery.retry import Retry, to_seconds
 
 P = ParamSpec("P")
@@ -106,9 +106,9 @@ class App:
         for name, function in self._registry.handlers.copy().items():
             annotation = function.codec(next(iter(function.signature.parameters))).type
             schema = default if annotation is Any else Schema(ctx.codec, annotation, default.upcasts, ctx.redact)
-            handlers[name] = scheduling.HandlerSpec(name, schema=schema, **self._handler_options[name])
+            handlers[name] = HandlerSpec(name, schema=schema, **self._handler_options[name])
         if ctx.store.owner:
-            session.run(scheduling.register(ctx, list(handlers.values())))
+            session.run(queue.register(ctx, list(handlers.values())))
         session.handlers = handlers
 
     @property

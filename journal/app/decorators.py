@@ -12,9 +12,11 @@ import msgspec
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
-from journal._core import calls, steps
-from journal._core.effects import EffectCall, new_call
-from journal._core.execution import Execution
+from journal._core.effects import steps
+from journal._core.effects.protocol import EffectCall, new_call
+from journal._core.jobs import calls
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.options import Policy
 from journal._core.requests import Context, Steps
 from journal._limits import VALUE_BYTES_MAX
 from journal._records import AT_MOST_ONCE, IDEMPOTENT
@@ -59,7 +61,7 @@ class StepDefinition:
 
     kind = "step"
 
-    def __init__(self, function: Function, policy: calls.Policy, key: Any, exclude: Collection[str]) -> None:
+    def __init__(self, function: Function, policy: Policy, key: Any, exclude: Collection[str]) -> None:
         exclude = [exclude] if isinstance(exclude, str) else list(exclude)
         function.check_names(exclude, "exclude")
         if key is not None and is_async(key):

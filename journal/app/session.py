@@ -12,9 +12,9 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from journal._core.execution import Execution
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.options import HandlerSpec
 from journal._core.requests import Steps, Suspended
-from journal._core.scheduling import HandlerSpec
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import ThreadPool, call_on_loop
@@ -83,7 +83,7 @@ class Session:
             call_on_loop(loop, loop.stop)
 
 
-class Scope(msgspec.Struct):
+class JobScope(msgspec.Struct):
     """The execution that the current code belongs to, with the coroutines of its async calls that have not ended."""
 
     sessions: Sessions
@@ -96,7 +96,7 @@ class Scope(msgspec.Struct):
     is_leaving_hooks: bool = False
 
 
-current_job: Final[ContextVar[Scope | None]] = ContextVar("journal_job", default=None)
+current_job: Final[ContextVar[JobScope | None]] = ContextVar("journal_job", default=None)
 
 Build = Callable[[Session, Execution | None], Steps[Any]]
 """Returns the generator for an effect, step or wait."""
@@ -157,7 +157,7 @@ class Sessions:
                 worker.stop()
             session.close()
 
-    def scope(self) -> Scope | None:
+    def scope(self) -> JobScope | None:
         """Return the current job's scope, if the job belongs to this app."""
         scope = current_job.get()
         return scope if scope and scope.sessions is self and scope.pid == os.getpid() else None
@@ -197,7 +197,7 @@ class Sessions:
             scope.coroutines[build] = name, coroutine
         return coroutine
 
-    async def _call_async(self, build: Build, scope: Scope | None) -> Any:
+    async def _call_async(self, build: Build, scope: JobScope | None) -> Any:
         session = scope.session if scope else await self.get_async()
         if scope:
             scope.execution.running.add(build)
@@ -243,7 +243,7 @@ class PendingEvent(Coroutine[Any, Any, Any]):
         self._coroutine.close()
 
 
-def _steps(build: Build, session: Session, scope: Scope | None) -> Steps[Any]:
+def _steps(build: Build, session: Session, scope: JobScope | None) -> Steps[Any]:
     if scope is None:
         return build(session, None)
     if scope.has_returned:

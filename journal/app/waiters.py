@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from journal._core.job_queries import key_of
+from journal._core.jobs.reading import key_of
 from journal._runtime.handle import Handle
 from journal._runtime.threads import ThreadCall
 from journal._store import JOBS, Reader, Row

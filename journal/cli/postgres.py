@@ -11,7 +11,7 @@ import typer
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
-from journal._core.queries import read_late_events
+from journal._core.effects.reading import read_late_events
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal.cli.common import (
     EXIT_FOUND,

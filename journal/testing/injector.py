@@ -19,7 +19,7 @@ import msgspec
 import journal
 import recovery
 from journal import _platform
-from journal.testing.steps import step_name, watch_log, watch_steps
+from journal.testing.instrumentation import step_name, watch_log, watch_steps
 
 _VISITS_MAX: Final = 2
 """How often one line can count as a crash point, so that long loops do not dominate.
@@ -37,7 +37,7 @@ class Trace(msgspec.Struct, frozen=True):
 
     Attributes:
         crashed_at: The point at which the process was killed. If set, the other fields are empty.
-        points: For each crash point, whether it is tested with priority, because it is at a commit, `run` or
+        points: For each crash point, whether it is tested with space_class, because it is at a commit, `run` or
             `reconcile`, or inside `run`.
         run_count: The number of calls to `run`.
         untraced: Files that call the journal but whose lines are not crash points.

@@ -16,8 +16,8 @@ from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
 from journal import Key, NotPerformed, _platform
 from journal.testing.clock import is_duration
+from journal.testing.instrumentation import active_keys, normalize_key
 from journal.testing.memory import TRIAL_DIRECTORY, memory_directory
-from journal.testing.steps import active_keys, normalize_key
 
 _FAULTS: Final[dict[str, type[Exception]]] = {
     error.__name__: error for error in (ConnectionError, TimeoutError, NotPerformed)

@@ -23,10 +23,10 @@ import journal
 from journal import _platform
 from journal.testing.analysis import UNSETTLED_PHASES, State
 from journal.testing.injector import CrashInjector, Trace
+from journal.testing.instrumentation import reconciled_key, watch_steps
 from journal.testing.memory import TRIAL_DIRECTORY, temporary_directory
 from journal.testing.processes import ProcessResult, Write, format_error, run_in_child
 from journal.testing.recipient import FakeRecipient, Recipient, RecipientState
-from journal.testing.steps import reconciled_key, watch_steps
 
 RESTARTS_MAX: Final = 10
 """A service may need several restarts, for example if it limits the work done at each start."""

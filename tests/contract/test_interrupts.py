@@ -16,7 +16,8 @@ import pytest
 import journal
 from journal import Accepted, Reducer
 from journal._codec import payloads
-from journal._core import effects, hooks, operations, snapshots
+from journal._core.effects import protocol
+from journal._core.log import append, hooks, snapshots
 from journal._runtime import group_commit, singleflight, sync_driver
 from journal._storage.lmdb import environment, locks, store, writer
 from journal._store import Decision, Pending, Write
@@ -34,7 +35,7 @@ class SoftTimeLimitError(Exception):
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, SoftTimeLimitError, TimeoutError])
 @pytest.mark.parametrize(
-    "module", [hooks, operations, payloads, snapshots, environment, group_commit, store, writer, locks]
+    "module", [hooks, append, payloads, snapshots, environment, group_commit, store, writer, locks]
 )
 def test_append_interrupted_at_any_line_is_atomic(
     tmp_path: Path, module: ModuleType, error: type[BaseException]
@@ -64,7 +65,7 @@ def test_append_interrupted_at_any_line_is_atomic(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, SoftTimeLimitError, TimeoutError])
-@pytest.mark.parametrize("module", [effects, payloads, group_commit, singleflight, sync_driver, store, writer])
+@pytest.mark.parametrize("module", [protocol, payloads, group_commit, singleflight, sync_driver, store, writer])
 def test_effect_interrupted_at_any_line_runs_at_most_once(
     tmp_path: Path, module: ModuleType, error: type[BaseException]
 ) -> None:

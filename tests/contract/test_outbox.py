@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 import journal
-from journal._core import outbox
+from journal._core.log import outbox
 from journal._store import OUTBOX, Pending, Write, pack_u64
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)

@@ -19,7 +19,8 @@ from journal import (
     Journal,
     JournalFullError,
 )
-from journal._core import operations, queries, retention
+from journal._core.log import append, reading
+from journal._core.maintenance import pruning
 from journal._records import CompactionRecord, DeletionRow
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key
@@ -290,7 +291,7 @@ def test_cleanup_raises_if_smallest_transaction_does_not_fit(j: Journal, call: A
 
 
 def test_pruning_splits_transactions_by_number_of_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retention, "PRUNE_EVENTS_MAX", 2)
+    monkeypatch.setattr(pruning, "PRUNE_EVENTS_MAX", 2)
     for key in "abc":
         accept(j, key)
     before = j.stats().commits
@@ -322,7 +323,7 @@ def test_evicted_state_is_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(operations, "EPOCHS_CACHED_MAX", 1)
+    monkeypatch.setattr(append, "EPOCHS_CACHED_MAX", 1)
     put(j, 1, stream="t")
     for stream in "st":
         j.reset(stream)
@@ -333,7 +334,7 @@ def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch
 
 
 def test_long_keys_with_common_prefix_stay_sorted_across_pages(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queries, "PAGE_RECORDS", 2)
+    monkeypatch.setattr(reading, "PAGE_RECORDS", 2)
     keys = sorted(["a", "z", *("x" * length + end for length in (477, 478, 479, 600) for end in ("", *"abcde"))])
     for number, key in enumerate(keys):
         (accept if number % 3 else leave_open)(j, key)

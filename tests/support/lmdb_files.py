@@ -12,15 +12,15 @@ import lmdb
 
 from journal._records import StepRecord
 from journal._storage.lmdb.store import LmdbStore
-from journal._store import STEPS, Decision, Pending, Priority, Write
+from journal._store import STEPS, Decision, Pending, SpaceClass, Write
 from tests.support.threads import TIMEOUT_SECONDS
 
 OpenStore = Callable[..., LmdbStore]
 
 
-def step(name: str, size: int = 1, priority: Priority = Priority.NEW_WORK) -> Write:
+def step(name: str, size: int = 1, space_class: SpaceClass = SpaceClass.NEW_WORK) -> Write:
     """Return a write that appends one record, unless its name exists."""
-    return Write({STEPS + name.encode(): 0}, [StepRecord(name.encode(), 0, b"1" * size)], priority=priority)
+    return Write({STEPS + name.encode(): 0}, [StepRecord(name.encode(), 0, b"1" * size)], space_class=space_class)
 
 
 def commit(store: LmdbStore, *requests: Write | Decision, timeout: float = TIMEOUT_SECONDS) -> list[type]:

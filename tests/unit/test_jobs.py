@@ -3,8 +3,9 @@ from typing import Any
 
 import pytest
 
+from journal._core.jobs.states import TRANSITIONS, after_death
+from journal._records import STATUSES
 from recovery import Retry
-from recovery.jobs import STATUSES, TRANSITIONS, after_death
 
 TABLE = """
           pending    running    waiting    parked     completed  cancelled

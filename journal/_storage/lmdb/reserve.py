@@ -18,7 +18,7 @@ from journal._storage.lmdb.files import DATA_FILE
 from journal._storage.lmdb.pages import free_pages
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.writer import Batch
-from journal._store import Priority
+from journal._store import SpaceClass
 
 OUTCOME_BYTES: Final = 256 * 1024
 """Space reserved for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""
@@ -30,9 +30,9 @@ RETRY_BYTES: Final = 64 * 1024
 """Extra space that a full journal needs before it accepts new work, so that it does not alternate between states."""
 
 _REQUIRED_BYTES: Final = {
-    Priority.NEW_WORK: CLEANUP_BYTES + OUTCOME_BYTES,
-    Priority.OUTCOME: CLEANUP_BYTES,
-    Priority.CLEANUP: 0,
+    SpaceClass.NEW_WORK: CLEANUP_BYTES + OUTCOME_BYTES,
+    SpaceClass.OUTCOME: CLEANUP_BYTES,
+    SpaceClass.CLEANUP: 0,
 }
 _ROW_PAGES: Final = 8
 """A generous estimate of the pages that changing one row copies or splits."""
@@ -56,7 +56,7 @@ class Reserve:
         self._outcome_pages = max(self._outcome_pages, min(size + 16, OUTCOME_BYTES - 1) // self._page_bytes + 1)
 
     def admit(self, txn: Any, batch: Batch, info: dict[str, int], appended: int) -> None:
-        """Check that `batch` leaves enough reserved space for its lowest priority. Extend the file if needed.
+        """Check that `batch` leaves enough reserved space for its lowest space class. Extend the file if needed.
 
         `info` is the result of LMDB's `Environment.info`, and `appended` is the number of new log records.
 
@@ -64,8 +64,8 @@ class Reserve:
             lmdb.MapFullError: The map is too small.
             OSError: The disk is full or failed.
         """
-        priority, page_bytes, pages = min(batch.writers), self._page_bytes, info["last_pgno"] + 1
-        required, taken = _REQUIRED_BYTES[priority], 0
+        space_class, page_bytes, pages = min(batch.writers), self._page_bytes, info["last_pgno"] + 1
+        required, taken = _REQUIRED_BYTES[space_class], 0
         for size in batch.large:
             taken += (size + 16) // page_bytes + 1
         if batch.outcome_bytes:
@@ -73,7 +73,7 @@ class Reserve:
         estimate = taken + appended + _ROW_PAGES * (batch.touched + 1)
         if not self._is_full and (pages + estimate) * page_bytes + required <= self._usable:
             return
-        is_new_work = priority is Priority.NEW_WORK
+        is_new_work = space_class is SpaceClass.NEW_WORK
         if is_new_work and self._is_full:
             required += RETRY_BYTES
         taken += self._tree_pages(txn, batch.touched)

@@ -37,8 +37,8 @@ from journal._store import (
     STREAMS,
     Conflict,
     Pending,
-    Priority,
     Receipt,
+    SpaceClass,
     Write,
     encode,
     identity_key,
@@ -58,7 +58,7 @@ class Batch(msgspec.Struct):
 
     Attributes:
         results: The result of each write, which counts only once the transaction is committed.
-        writers: The writes that changed something, by priority.
+        writers: The writes that changed something, by space class.
         txn_id: LMDB's transaction ID, set just before the commit.
         touched: The number of rows put or deleted, other than appended records.
         large: The sizes of the values that may need overflow pages.
@@ -70,7 +70,7 @@ class Batch(msgspec.Struct):
     head: int = 0
     link: bytes = b""
     results: list[tuple[Pending, Receipt | Conflict | BaseException]] = []
-    writers: dict[Priority, list[Pending]] = {}
+    writers: dict[SpaceClass, list[Pending]] = {}
     txn_id: int = 0
     touched: int = 0
     large: list[int] = []
@@ -110,7 +110,7 @@ class Batch(msgspec.Struct):
                     break
             else:
                 if write.records or write.rows or write.rewrites:
-                    self.writers.setdefault(write.priority, []).append(pending)
+                    self.writers.setdefault(write.space_class, []).append(pending)
                 self.results.append((pending, self._stage(write, snapshot, known)))
                 if write.rewrites:
                     self._flush(snapshot, known)

@@ -15,7 +15,7 @@ from journal._storage import transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.client import LOCK_TIMEOUT, MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
 from journal._storage.postgres.format import bytea, log_columns, to_json
-from journal._storage.postgres.session import Session
+from journal._storage.postgres.session import ServerSession
 from journal._storage.postgres.snapshot import Snapshot, SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.verify import LogItem
@@ -44,7 +44,7 @@ class PostgresEndpoint:
         mark = schema.read_move(self._client)
         # A writable session marks a source that has lost history, so that a move does not hide the loss.
         readonly = self._readonly or (mark is not None and mark.state != "active")
-        return open_snapshot(Session(self._client, journal_id, readonly=readonly))
+        return open_snapshot(ServerSession(self._client, journal_id, readonly=readonly))
 
     def receive(self, header: Header, mark: MoveRow) -> transfer.Target:
         schema.open_schema(self._client, readonly=False, create=True)

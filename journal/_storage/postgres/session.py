@@ -35,7 +35,7 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
     digest: str | None = None
 
 
-class Session:
+class ServerSession:
     """Sends a handle's reads and commits, and keeps the latest durable state from the replies in `witness`.
 
     Attributes:

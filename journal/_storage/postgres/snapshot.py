@@ -11,7 +11,7 @@ import msgspec
 from journal._storage.postgres.client import Connection
 from journal._storage.postgres.format import bytea, log_columns, to_json, unpack
 from journal._storage.postgres.reader import KeyRange, QueryReader
-from journal._storage.postgres.session import READ, READ_UNCONFIRMED, Session, decode_reply
+from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
 from journal._store import INDEX_TABLES, Row, digest, pack_u64, scan_all
 from journal.values import Finding
@@ -20,7 +20,7 @@ from journal.values import Finding
 class Snapshot(QueryReader):
     """A reader in a read-only transaction, which ends when its connection is closed."""
 
-    def __init__(self, connection: Connection, session: Session) -> None:
+    def __init__(self, connection: Connection, session: ServerSession) -> None:
         self._connection = connection
         self._qualify = session.client.address.qualify
         self._witness = to_json(session.witness)
@@ -46,7 +46,7 @@ class Snapshot(QueryReader):
 
 
 @contextlib.contextmanager
-def open_snapshot(session: Session) -> Iterator[Snapshot]:
+def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
     """Provide a reader of one durable state, on its own connection."""
     session.read(READ, {"method": "head"})  # Lost history cannot be marked from inside the snapshot.
     with session.client.public_errors(), contextlib.closing(session.client.connect()) as connection:

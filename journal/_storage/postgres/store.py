@@ -16,7 +16,7 @@ from journal._storage.postgres.client import REPLY_SECONDS, Client, StatementErr
 from journal._storage.postgres.format import bytea, to_json, unpack
 from journal._storage.postgres.reader import KeyRange, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
-from journal._storage.postgres.session import MANAGE, READ, Session
+from journal._storage.postgres.session import MANAGE, READ, ServerSession
 from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
@@ -63,7 +63,7 @@ class PostgresStore(QueryReader):
             self.journal_id = open_schema(client, readonly=readonly, create=create)
             check_usable(self.location, read_move(client))
             client.retry_seconds = wait_timeout  # Until here, a wrong address fails at once.
-            self.session = Session(client, self.journal_id, readonly=readonly)
+            self.session = ServerSession(client, self.journal_id, readonly=readonly)
             self.session.is_restored = read_restored(self) is not None
             with client.public_errors():
                 client.retry(self._heartbeat.send)

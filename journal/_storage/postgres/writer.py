@@ -32,8 +32,8 @@ from journal._storage.postgres.client import (
 )
 from journal._storage.postgres.format import bytea, encode_write, to_json, unpack
 from journal._storage.postgres.reader import KeyRange, QueryReader, key_range, rows_for
-from journal._storage.postgres.session import COMMIT, READ_UNCONFIRMED, Session, Witness
-from journal._store import Conflict, Decision, Pending, Priority, Reader, Receipt, Write, read_restored
+from journal._storage.postgres.session import COMMIT, READ_UNCONFIRMED, ServerSession, Witness
+from journal._store import Conflict, Decision, Pending, Reader, Receipt, SpaceClass, Write, read_restored
 from journal.errors import (
     CorruptRecordError,
     JournalBusyError,
@@ -88,7 +88,7 @@ class _DependencyError(BaseException):
 
 
 class _RecordingReader(QueryReader):
-    def __init__(self, session: Session, changed: list[bytes]) -> None:
+    def __init__(self, session: ServerSession, changed: list[bytes]) -> None:
         self.reads: list[dict[str, Any]] = []
         self.ranges: list[KeyRange] = []
         self._session = session
@@ -108,7 +108,7 @@ class _RecordingReader(QueryReader):
 class Writer:
     """Commits the writes of one owner, one batch at a time."""
 
-    def __init__(self, session: Session, owner: int) -> None:
+    def __init__(self, session: ServerSession, owner: int) -> None:
         self._session = session
         self._location = session.client.address.location
         self._owner = owner
@@ -170,7 +170,7 @@ class Writer:
                 continue
 
             fields, keys = encode_write(write)
-            fields["is_new_work"] = write.priority is Priority.NEW_WORK
+            fields["is_new_work"] = write.space_class is SpaceClass.NEW_WORK
             if recorder is not None:
                 fields["reads"] = recorder.reads
             if entry.losses:

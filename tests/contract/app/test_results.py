@@ -9,7 +9,7 @@ import pytest
 
 from journal import App, JobCancelledError, JobNotFoundError, JournalClosedError
 from journal.admin import Admin
-from journal.app import jobs
+from journal.app import handlers as jobs
 from journal.app.waiters import POLL_SECONDS
 from tests.support.apps import Service, by_order
 from tests.support.threads import TIMEOUT_SECONDS, wait_until

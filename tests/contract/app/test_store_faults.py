@@ -13,8 +13,8 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from journal._core import resolution
-from journal._core.job_queries import read_workers
+from journal._core.jobs.reading import read_workers
+from journal._core.maintenance import resolution
 from journal._store import OwnerStatus, Row
 from tests.support.apps import CHARGE, DAY, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub, unused

@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerformed, Reducer
-from journal._core import retention
+from journal._core.maintenance import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import crash
 from tests.faults.crash.support.recipient import Kind
@@ -182,7 +182,7 @@ def clear(workspace: Workspace, injector: CrashInjector) -> None:
 
 def prune(workspace: Workspace, injector: CrashInjector) -> None:
     # Prune one effect per transaction, so that crashes also fall between transactions.
-    retention.PRUNE_KEYS_MAX = 1  # type: ignore[misc]  # child process only
+    pruning.PRUNE_KEYS_MAX = 1  # type: ignore[misc]  # child process only
     with workspace.open() as j, injector.armed():
         j.prune_effects(
             settled_before=time.time_ns(), keep=lambda record: str(record.key[1]).startswith("authoritative")

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed, CompactedCursorError
-from journal._core import retention
+from journal._core.maintenance import compaction
 from journal._store import DELETIONS, scan_all
 from tests.faults.crash.support.injection import CrashInjector
 from tests.faults.crash.support.processes import Process, Processes, receive_from_parent, send_to_parent
@@ -98,7 +98,7 @@ def prepare(workspace: Workspace, name: str) -> None:
 
 
 def act(name: str, workspace: Workspace, injector: CrashInjector) -> None:
-    retention.DROP_RECORDS_MAX = DROPPED_AT_ONCE  # type: ignore[misc]  # child process only
+    compaction.DROP_RECORDS_MAX = DROPPED_AT_ONCE  # type: ignore[misc]  # child process only
     with workspace.open() as j, injector.armed():
         CASES[name].act(j)
 
@@ -201,7 +201,7 @@ def test_compact_and_reset_are_atomic_at_every_crash_point(
 
 def compact_on_signal(workspace: Workspace, streams: list[str]) -> list[int]:
     """Wait for the parent, then compact the streams in small steps. Return each new floor."""
-    retention.DROP_RECORDS_MAX = 7  # type: ignore[misc]  # child process only
+    compaction.DROP_RECORDS_MAX = 7  # type: ignore[misc]  # child process only
     with workspace.open() as j:
         send_to_parent("open")
         receive_from_parent()

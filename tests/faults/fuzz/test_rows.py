@@ -9,8 +9,8 @@ from hypothesis import example, given, strategies as st
 
 import journal
 from journal import CompactedCursorError, EffectPrunedError, Journal, JournalError, UnsupportedFormatError
-from journal._core.snapshots import read_snapshot
-from journal._core.streams import FIRST_EPOCH
+from journal._core.log.snapshots import read_snapshot
+from journal._core.log.streams import FIRST_EPOCH
 from journal._storage.lmdb.format import HEADER_KEY, OWNERS, log_key, with_checksum
 from journal._store import CURSORS, RESTORED_KEY, identity_key
 from journal.testing.memory import temporary_directory

@@ -51,17 +51,17 @@ TESTS: Final = {
     "recovery.intents": RECOVERY_TESTS,
     "recovery.window": RECOVERY_TESTS,
     "recovery.walker": RECOVERY_TESTS,
-    "journal._core.recovery": (*RECOVERY_TESTS, "contract/test_prune.py", "contract/test_logs.py"),
-    "journal._core.ledger": ("unit/test_decisions.py", *EFFECT_TESTS),
-    "journal._core.effects": EFFECT_TESTS,
-    "journal._core.resolution": (
+    "journal._core.recover": (*RECOVERY_TESTS, "contract/test_prune.py", "contract/test_logs.py"),
+    "journal._core.effects.ledger": ("unit/test_decisions.py", *EFFECT_TESTS),
+    "journal._core.effects.protocol": EFFECT_TESTS,
+    "journal._core.maintenance.resolution": (
         "contract/test_resolve_clear.py",
         "contract/test_backup.py",
         "contract/test_prune.py",
         "contract/app/test_admin.py",
         "contract/test_late_requests.py",
     ),
-    "journal._core.steps": (
+    "journal._core.effects.steps": (
         "contract/test_step.py",
         "contract/test_prune.py",
         "contract/test_readonly.py",

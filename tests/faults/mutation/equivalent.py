@@ -3,7 +3,7 @@
 from typing import Final
 
 EQUIVALENT: Final[dict[str, dict[str, str]]] = {
-    "journal._core.resolution": {
+    "journal._core.maintenance.resolution": {
         "clear_effect: return -> pass (3)": "the next iteration returns, unless a concurrent call has just restarted the key",
     },
 }

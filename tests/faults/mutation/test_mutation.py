@@ -14,7 +14,16 @@ from tests.faults.mutation.__main__ import ROOT
 def test_sampled_mutants_are_killed() -> None:
     """Uses one module whose tests are fast."""
     done = subprocess.run(
-        [sys.executable, "-m", "tests.faults.mutation", "journal._core.resolution", "--sample", "6", "--seed", "0"],
+        [
+            sys.executable,
+            "-m",
+            "tests.faults.mutation",
+            "journal._core.maintenance.resolution",
+            "--sample",
+            "6",
+            "--seed",
+            "0",
+        ],
         cwd=ROOT,
         capture_output=True,
         text=True,

@@ -22,7 +22,7 @@ from journal import (
     NotPerformed,
     Uncertain,
 )
-from journal._core import retention
+from journal._core.maintenance import pruning
 from tests.support.stubs import START, Boom, Stub
 
 EXAMPLE_COUNT = {"deep": 1_000, "quick": 15}.get(os.environ.get("HYPOTHESIS_PROFILE", ""), 25)
@@ -180,7 +180,7 @@ def comparable(items: Any) -> list[Any]:
 @given(st.lists(calls, min_size=5, max_size=40), st.integers(1, 3))
 @settings(max_examples=EXAMPLE_COUNT, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_pruning_changes_no_other_answer(monkeypatch: pytest.MonkeyPatch, script: list[Any], size: int) -> None:
-    monkeypatch.setattr(retention, "PRUNE_KEYS_MAX", size)
+    monkeypatch.setattr(pruning, "PRUNE_KEYS_MAX", size)
     with tempfile.TemporaryDirectory() as folder:
         pair = JournalPair(Path(folder))
         try:

@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, example, given, settings, strategies as st
 
 import journal
 from journal import CorruptRecordError, InvalidCompactionError, InvalidOperationError, Journal, Reducer
-from journal._core import snapshots
-from journal._core.streams import read_epoch
+from journal._core.log import snapshots
+from journal._core.log.streams import read_epoch
 from journal._runtime import state_cache
 from tests.support.rows import snapshot_of
 

@@ -7,9 +7,11 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._core import effects, execution, jobs, recovery, scheduling
-from journal._core.effects import EffectCall
-from journal._core.execution import Caller, Execution
+from journal._core import recover as recovery
+from journal._core.effects import protocol as effects
+from journal._core.effects.protocol import EffectCall
+from journal._core.jobs import changes as jobs, execution, queue as scheduling
+from journal._core.jobs.execution import Caller, Execution
 from journal._core.requests import Acquire, Run
 from journal._records import VIA_RECONCILE, VIA_RUN, JobRecord, Via
 from recovery import Verdict
@@ -28,8 +30,8 @@ class Bug(NamedTuple):
 
 
 def _unguarded(via: Via | None) -> Bug:
-    def advance(real: Any, state: Any, entries: Any, *priority: Any) -> Any:
-        write = real(state, entries, *priority)
+    def advance(real: Any, state: Any, entries: Any, *space_class: Any) -> Any:
+        write = real(state, entries, *space_class)
         return replace(write, guards={}) if entries[0].via is via else write
 
     return Bug(effects, "advance", advance, "does not follow the last one")

@@ -19,8 +19,9 @@ import journal
 from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool
-from journal._store import Decision, OperationPage, OwnerStatus, Pending, Priority, Receipt
-from journal.app import decorators, session, worker
+from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass
+from journal.app import decorators, session
+from journal.app.worker import dispatcher as worker
 from recovery.window import Window
 from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, Thread, Wakeup, pause
 
@@ -142,7 +143,7 @@ class Process:
             return journal.JournalClosedError(self.location)
         if self.sim.injects("busy"):
             return journal.JournalBusyError(self.location, None)
-        has_reserve = getattr(write.request, "priority", None) is Priority.OUTCOME
+        has_reserve = getattr(write.request, "space_class", None) is SpaceClass.OUTCOME
         if self.sim.injects("full", 0.1 if has_reserve else 1):
             return journal.JournalFullError(self.location, "no space")
         return None

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 import journal
-from journal._core.ledger import record_of
+from journal._core.effects.ledger import record_of
 from journal._records import EffectEntry, RestoredRow
 from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored

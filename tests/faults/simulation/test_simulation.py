@@ -4,7 +4,8 @@ from typing import Final
 
 import pytest
 
-from journal._core import execution, ledger
+from journal._core.effects import ledger
+from journal._core.jobs import execution
 from tests.faults.simulation.bugs import EFFECT_BUGS, JOB_BUGS, Bug
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation

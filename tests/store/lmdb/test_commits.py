@@ -35,8 +35,8 @@ from journal._store import (
     Conflict,
     Decision,
     Pending,
-    Priority,
     Receipt,
+    SpaceClass,
     Write,
 )
 from tests.support.interrupts import InterruptAt, interrupt_each_line
@@ -110,7 +110,7 @@ def test_full_disk_rejects_new_work_but_not_outcomes_in_its_batch(
     with monkeypatch.context() as patch:
         patch.setattr(_platform, "allocate", raising(OSError(errno.ENOSPC, "full")))
         fill(store)
-        results = commit(store, step("a"), step("outcome", 60_000, Priority.OUTCOME), step("old"), step("b"))
+        results = commit(store, step("a"), step("outcome", 60_000, SpaceClass.OUTCOME), step("old"), step("b"))
         assert results == [JournalFullError, Receipt, Conflict, JournalFullError]
     assert commit(store, step("a")) == [Receipt]
     assert list(store.verify()) == []
@@ -122,7 +122,7 @@ def test_freed_pages_count_as_space_only_after_older_readers_end(open_store: Ope
     commit(store, Write(rows=[(CURSORS + b"large", bytes(400_000))]))
     fill(store)
     with store._environment.lmdb.begin():
-        assert commit(store, Write(rows=[(CURSORS + b"large", None)], priority=Priority.CLEANUP)) == [Receipt]
+        assert commit(store, Write(rows=[(CURSORS + b"large", None)], space_class=SpaceClass.CLEANUP)) == [Receipt]
         assert commit(store, step("a")) == [JournalFullError]
     assert commit(store, step("a")) == [Receipt]
 

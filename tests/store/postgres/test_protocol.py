@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
-from journal._core.late import commit_decision
+from journal._core.effects.late import commit_decision
 from journal._runtime.handle import import_postgres
 from journal._store import OPEN, Decision, Pending, Reader, Receipt, Write, chain, digest, scan_all
 from tests.support.journals import accept, leave_open, phases, sum_reducer

@@ -20,7 +20,7 @@ from journal._storage.lmdb import vacuum, verify
 from journal._storage.lmdb.environment import Environment
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore
-from journal.testing.steps import watch_steps
+from journal.testing.instrumentation import watch_steps
 from tests.faults.crash.support.processes import crash, send_to_parent
 from tests.faults.crash.support.service import Delivery, Workspace
 from tests.support.async_adapter import AsyncFacade

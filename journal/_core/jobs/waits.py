@@ -8,16 +8,15 @@ from typing import Any
 
 from journal._codec.keys import check_name, encode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core import jobs
-from journal._core.effects import nanoseconds
-from journal._core.execution import Execution
-from journal._core.job_queries import key_of
+from journal._core.jobs import changes
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.reading import key_of
 from journal._core.requests import Context, Read, Steps
+from journal._core.validation import nanoseconds
 from journal._limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import CallRecord, EventRecord
+from journal._records import FINISHED, CallRecord, EventRecord
 from journal._store import Decision, Reader, Write, event_key
 from journal.errors import WaitTimeoutError
-from recovery.jobs import FINISHED
 from recovery.retry import to_seconds
 
 
@@ -63,7 +62,7 @@ def _deadline(execution: Execution, name: Any, duration: Callable[[], float | No
 
 
 def deliver(
-    ctx: Context, find: jobs.Find, name: Any, value: Any, *, actor: str | None = None, note: str | None = None
+    ctx: Context, find: changes.Find, name: Any, value: Any, *, actor: str | None = None, note: str | None = None
 ) -> Steps[bool]:
     """Store the value for one of a job's waits. See `Job.deliver`."""
     name, at = check_name(name, "name", KEY_BYTES_MAX), ctx.now()
@@ -81,7 +80,7 @@ def deliver(
             return Write()
         write = Write({key: 0}, [EventRecord(key_of(job), name, at, data, actor, note)])
         if (job.reason, job.wait) == ("event", name):
-            write = jobs.combine(write, jobs.change(row, "wake", at))
+            write = changes.combine(write, changes.change(row, "wake", at))
         write.answer = data
         return write
 

@@ -36,9 +36,9 @@ from journal._store import (
     OPEN,
     PHASES,
     PRUNED,
-    Priority,
     Reader,
     Row,
+    SpaceClass,
     Write,
     index_keys,
     scan_all,
@@ -141,17 +141,17 @@ def accept(started: Row, at: int, proof: bytes) -> EffectEntry:
     )
 
 
-def advance(state: Row | None, entries: Sequence[EffectEntry], priority: Priority = Priority.NEW_WORK) -> Write:
+def advance(state: Row | None, entries: Sequence[EffectEntry], space_class: SpaceClass = SpaceClass.NEW_WORK) -> Write:
     """Return a write that appends one effect's `entries`, and conflicts unless `state` is still its last event."""
     if state is None:
         closed, pruned, opened = row_keys(entries[0].key)
-        return Write({closed: 0, pruned: 0, opened: 0}, entries, (), priority)
+        return Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
     last = state.record
     if last.phase is INTENT and len(last.key) <= NAME_BYTES_MAX:  # the common case of `index_keys`
         opened = OPEN + last.key
-        return Write({opened: state.position}, entries, ((opened, None),), priority)
+        return Write({opened: state.position}, entries, ((opened, None),), space_class)
     keys = index_keys(last)
-    return Write({keys[0]: state.position}, entries, [(key, None) for key in keys], priority)
+    return Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
@@ -255,3 +255,16 @@ def event_of(row: Row) -> EffectEvent:
         error=entry.error,
         owner=f"{entry.owner:016x}" if entry.owner else "",
     )
+
+
+def read_effect(reader: Reader, encoded_key: bytes) -> Row | None:
+    """Read an effect's state, or `None` if it is new or pruned."""
+    closed, _, opened = reader.get(row_keys(encoded_key))
+    return closed or opened
+
+
+def is_open(state: Row | None) -> bool:
+    """Return whether an effect may have happened and has no final outcome."""
+    if state is None or state.record.phase in (*SETTLED, CLEARED):
+        return False
+    return may_have_happened(state.record) and not is_permanent(state.record)

@@ -15,8 +15,8 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 
 from journal._codec.payloads import Codec, ValueRejectedError
-from journal._core.schemas import Schema
-from journal._core.streams import Epoch
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import Epoch
 from journal._core.validation import check_function, check_int
 from journal._limits import VALUE_BYTES_MAX
 from journal.errors import InvalidOperationError, OperationRefusedError, error_text

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -10,14 +10,16 @@ from typing import Any, Final
 import msgspec
 
 from journal._codec.payloads import TypeMismatchError
-from journal._core import jobs
-from journal._core.effects import running_owner
-from journal._core.job_queries import after_cursor, cursor_key, is_alive, read_handlers, read_payload, scan_valid
-from journal._core.jobs import change, combine
+from journal._core.effects.ledger import read_effect
+from journal._core.effects.protocol import running_owner
+from journal._core.jobs import changes
+from journal._core.jobs.changes import change, combine
+from journal._core.jobs.options import HandlerSpec
+from journal._core.jobs.reading import after_cursor, handler_cursor_key, is_alive, read_handlers, read_payload
+from journal._core.jobs.states import runs_alone
+from journal._core.log.streams import read_stream
 from journal._core.requests import Context, Read, Steps
-from journal._core.schemas import Schema
-from journal._core.streams import read_stream
-from journal._records import CursorRow, HandlerRow, JobRecord
+from journal._records import FINISHED, CursorRow, HandlerRow, JobRecord
 from journal._store import (
     CLAIMS,
     DUE,
@@ -37,24 +39,13 @@ from journal._store import (
     pack_u64,
     prefix_end,
     read_restored,
+    scan_valid,
 )
 from journal.errors import error_text
-from recovery.jobs import FINISHED, runs_alone
 from recovery.retry import Retry
 
 _BATCH_JOBS: Final = 64
 """Jobs whose operations a worker decodes before it looks for other work."""
-
-
-class HandlerSpec(msgspec.Struct, frozen=True):
-    """The options of a handler. `schema` decodes its operations."""
-
-    name: str
-    stream: str
-    schema: Schema
-    retry: Retry
-    start: str | None = None
-    ordered_by: Callable[[Any], Any] | None = None
 
 
 class Poll(msgspec.Struct):
@@ -89,10 +80,12 @@ def register(ctx: Context, handlers: list[HandlerSpec]) -> Steps[None]:
                         "its old name as name=; otherwise pass name= with start='beginning' or start='end'"
                     )
                 start = head if handler.start == "end" else 0
-                if cursor := reader.get([cursor_key(name)])[0]:  # It is not new: `rebuild` dropped its corrupt row.
+                if cursor := reader.get([handler_cursor_key(name)])[
+                    0
+                ]:  # It is not new: `rebuild` dropped its corrupt row.
                     start = min(start, decode_row(cursor, CursorRow).cursor)
                 rows.append((HANDLERS + name.encode(), encode(HandlerRow(stream, start))))
-                rows.append((cursor_key(name), encode(CursorRow(start, stream, at))))
+                rows.append((handler_cursor_key(name), encode(CursorRow(start, stream, at))))
             elif saved[name].stream != stream:
                 raise ValueError(
                     f"handler {name!r} belongs to stream {saved[name].stream!r}; use a new name for {stream!r}"
@@ -144,7 +137,7 @@ def _admit(ctx: Context, handler: HandlerSpec, slots: int) -> Steps[Poll]:
         return Poll([])
 
     def build(busy: set[bytes]) -> Write:
-        writes, free = [jobs.save_cursor(last, now)] if last else [], slots
+        writes, free = [changes.save_cursor(last, now)] if last else [], slots
         for row, order in admitted:
             is_held = bool(order) and order in busy
             busy.add(order)
@@ -156,7 +149,7 @@ def _admit(ctx: Context, handler: HandlerSpec, slots: int) -> Steps[Poll]:
         return combine(*writes, *parked)
 
     def decide(reader: Reader, _: object) -> Write:
-        return build({order for _, order in admitted if jobs.read_queue(reader, handler.name, order)})
+        return build({order for _, order in admitted if changes.read_queue(reader, handler.name, order)})
 
     changed = changed_jobs((yield build(set()) if handler.ordered_by is None else Decision(decide)))
     is_drained = sum(row.record.status == "running" for row in changed) == len(rows) < limit
@@ -174,14 +167,14 @@ def rescue(ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Contain
         job: JobRecord = row.record
         if job.owner == ctx.store.owner:
             if (job.previous if job.status == "cancelled" else row.position) not in executing:
-                changed += changed_jobs((yield jobs.end_execution(row, "release", ctx.now(), {})))
+                changed += changed_jobs((yield changes.end_execution(row, "release", ctx.now(), {})))
         elif job.handler in handlers or job.status == "cancelled":
             if job.owner not in alive:
                 alive[job.owner] = yield Read(partial(is_alive, owner=job.owner))
             if not alive[job.owner]:
                 retry = handlers[job.handler].retry if job.handler in handlers else Retry()
-                event, fields = jobs.death(job, retry, "the process died during the job")
-                changed += changed_jobs((yield jobs.end_execution(row, event, ctx.now(), fields)))
+                event, fields = changes.death(job, retry, "the process died during the job")
+                changed += changed_jobs((yield changes.end_execution(row, event, ctx.now(), fields)))
     return changed
 
 
@@ -199,7 +192,7 @@ def wake_held(ctx: Context, handler: HandlerSpec, declared: Container[str]) -> S
             mark = yield Read(read_restored)
             has_ended = mark is None or bool(mark.confirmed_at)
         else:
-            state = yield Read(partial(jobs.read_effect, encoded_key=job.effect))
+            state = yield Read(partial(read_effect, encoded_key=job.effect))
             has_ended = state is None or (yield from running_owner(ctx, state)) is None
         while has_ended and (rows := (yield _first(cause, PAGE_RECORDS, max(start, cause)))):
             yield combine(*(change(row, "wake", ctx.now()) for row in rows))
@@ -237,7 +230,7 @@ def due_lookups(ctx: Context, names: Iterable[str], limit: int, executing: Conta
         end = prefix + pack_u64(ctx.now() + 1)
         while len(found) < limit and (rows := (yield _first(prefix, limit - len(found), start, end))):
             for row in rows:
-                state = yield Read(partial(jobs.read_effect, encoded_key=row.record.key))
+                state = yield Read(partial(read_effect, encoded_key=row.record.key))
                 if row.position not in executing and (state is None or (yield from running_owner(ctx, state)) is None):
                     found.append(row)
             start = rows[-1].key + b"\x00"

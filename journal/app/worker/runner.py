@@ -7,34 +7,18 @@ import contextlib
 import inspect
 import os
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
-import msgspec
-
 from journal._codec.payloads import ValueRejectedError
-from journal._core.execution import Execution
-from journal._core.job_queries import info_of
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.reading import info_of
 from journal._core.requests import Suspended
 from journal._core.validation import describe_mistake
 from journal._limits import VALUE_BYTES_MAX
 from journal._store import Row
-from journal.app.decorators import EffectDefinition
-from journal.app.functions import Function
-from journal.app.session import Scope, Session, Sessions, current_job
-from journal.values import JobInfo
-
-
-class Registry(msgspec.Struct):
-    """An app's decorated functions and hooks. `declared` has the result of `declaration()` for each effect and step."""
-
-    sessions: Sessions
-    handlers: dict[str, Function] = {}
-    effects: dict[str, EffectDefinition] = {}
-    declared: set[str] = set()
-    hooks: list[Callable[[JobInfo], contextlib.AbstractContextManager[Any]]] = []
-    lookup_hooks: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
-    retention_seconds: float | None = None
+from journal.app.registry import Registry
+from journal.app.session import JobScope, Session, current_job
 
 
 class Runner:
@@ -46,7 +30,7 @@ class Runner:
         self._execution = execution
         self._payload = payload
         self._function = registry.handlers[execution.job.handler]
-        self._scope = Scope(registry.sessions, session, execution, os.getpid())
+        self._scope = JobScope(registry.sessions, session, execution, os.getpid())
         self._result: bytes | None = None
 
     def run(self) -> list[Row]:

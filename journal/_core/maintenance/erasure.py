@@ -16,17 +16,20 @@ from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import decode_json
-from journal._core import job_queries, jobs, monitoring
-from journal._core.job_queries import checked, scan_valid
-from journal._core.operations import read_cursors
+from journal._core.effects.ledger import is_open
+from journal._core.jobs import changes, reading as job_reading
+from journal._core.log.cursors import read_cursors
+from journal._core.log.reading import envelopes
+from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
+from journal._core.maintenance import monitoring
 from journal._core.requests import Context, Read, Steps
-from journal._core.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.validation import check_stream
 from journal._records import (
     CLEARED,
     CONTENT_FIELDS,
     ERASED,
     ERASED_PREFIX,
+    FINISHED,
     UNCERTAIN,
     VIA_RESOLVE,
     CompactionRecord,
@@ -52,11 +55,13 @@ from journal._store import (
     Row,
     Write,
     callee_key,
+    checked,
     decode_row,
     index_keys,
     pack_u64,
     prefix_end,
     scan_all,
+    scan_valid,
 )
 from journal.errors import (
     CorruptRecordError,
@@ -65,13 +70,12 @@ from journal.errors import (
     JobConflictError,
     JobNotFoundError,
 )
-from recovery.jobs import FINISHED
 
 _BATCH_OPERATIONS: Final = 32
 """Operations per write. This bounds how long other writers wait."""
 
 
-def erase_job(ctx: Context, find: jobs.Find, actor: str, note: str) -> Steps[int]:
+def erase_job(ctx: Context, find: changes.Find, actor: str, note: str) -> Steps[int]:
     """Erase a finished job's content, and return the number of records erased. See `Admin.erase`."""
     found: JobRecord = (yield Read(find, is_long=True)).record
     stream = found.stream
@@ -105,7 +109,7 @@ def erase_stream(ctx: Context, stream: Any, actor: str, note: str) -> Steps[int]
     """Erase a stream's content, and return the number of records erased. See `Admin.erase_stream`."""
     if (yield Read(partial(read_stream, stream=check_stream(stream)))) == (FIRST_EPOCH, 0):
         raise ValueError(f"unknown stream {stream!r}; pass a name from streams()")
-    positions = yield Read(lambda reader: [each.position for each in job_queries.envelopes(reader, stream, 0)], True)
+    positions = yield Read(lambda reader: [each.position for each in envelopes(reader, stream, 0)], True)
     linked = yield Read(partial(monitoring.linked_outcomes, stream=stream), is_long=True)
     batches = [
         partial(_Plan.add_operations, positions=positions[start : start + _BATCH_OPERATIONS], linked=linked)
@@ -199,11 +203,11 @@ class _Plan:
             if row.key:
                 writes.append(Write({row.key: position}))
             if row.key.startswith(JOBS) and not is_erased(row.record):
-                writes.append(jobs.supersede(row, at, result=ERASED, reason="erased", error=None, **self._signature))
+                writes.append(changes.supersede(row, at, result=ERASED, reason="erased", error=None, **self._signature))
             elif row.key and getattr(record, "kind", None) == "effect" and record.due_at is not None:
                 # A worker may hold the old version, and would copy its arguments.
-                writes.append(jobs.supersede(replace(row, record=record), at, due_at=None))
-        return replace(jobs.combine(*writes), rewrites=rewrites)
+                writes.append(changes.supersede(replace(row, record=record), at, due_at=None))
+        return replace(changes.combine(*writes), rewrites=rewrites)
 
     def has_state(self, stream: str) -> bool:
         """Return whether a reducer depends on a stream's operations."""
@@ -234,7 +238,7 @@ class _Plan:
         """
         outcomes = monitoring.read_outcomes(self.reader, kind, key)
         state = outcomes[0] if outcomes and kind == "effect" else None
-        callers = job_queries.read_callers(self.reader, kind, key)
+        callers = job_reading.read_callers(self.reader, kind, key)
         if own and self._is_retention:
             self._check_effect(state, [own])
             # The last caller to expire erases a shared outcome. Later jobs are the most likely to be recent.
@@ -272,16 +276,16 @@ class _Plan:
             return
         for saved in read_cursors(self.reader):
             if saved.stream in (None, stream) and saved.cursor < position:
-                if not saved.name.startswith(job_queries.CURSOR_PREFIX):
+                if not saved.name.startswith(job_reading.CURSOR_PREFIX):
                     problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
                     raise InvalidCompactionError(stream, problem, saved.name)
-                handler = saved.name.removeprefix(job_queries.CURSOR_PREFIX)
-                self._check_job(job_queries.find_job(self.reader, handler, operation.op_id).record)
+                handler = saved.name.removeprefix(job_reading.CURSOR_PREFIX)
+                self._check_job(job_reading.find_job(self.reader, handler, operation.op_id).record)
 
     def _check_effect(self, state: Row | None, calls: list[Row]) -> None:
         if state is None:
             return
-        is_needed = jobs.is_open(state) or any(jobs.is_resend_due(call.record, state) for call in calls)
+        is_needed = is_open(state) or any(changes.is_resend_due(call.record, state) for call in calls)
         if not is_needed and index_keys(state.record)[-1].startswith(UNRESOLVED):
             is_uncertain = state.record.phase is UNCERTAIN
             is_needed = self._is_retention if is_uncertain else monitoring.is_stalled(self.reader, state)
@@ -302,7 +306,7 @@ class _Plan:
         is_decision = isinstance(record, EffectEntry) and (record.via is VIA_RESOLVE or record.phase is CLEARED)
         if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):
             texts.append("reason")
-        changes: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}
-        if changes or getattr(record, content) not in (None, b"null"):
-            changes[content] = ERASED
-        return replace(record, **changes)
+        blanks: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}
+        if blanks or getattr(record, content) not in (None, b"null"):
+            blanks[content] = ERASED
+        return replace(record, **blanks)

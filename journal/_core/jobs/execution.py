@@ -9,11 +9,12 @@ from typing import Any, Final, TypeVar
 
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import TypeMismatchError
-from journal._core import jobs
-from journal._core.effects import nanoseconds
-from journal._core.job_queries import key_of, read_calls, read_payload
+from journal._core.jobs import changes
+from journal._core.jobs.options import HandlerSpec
+from journal._core.jobs.queue import changed_jobs
+from journal._core.jobs.reading import key_of, read_calls, read_payload
 from journal._core.requests import Context, Log, Pause, Read, Steps, Suspended
-from journal._core.scheduling import HandlerSpec, changed_jobs
+from journal._core.validation import nanoseconds
 from journal._records import CallRecord, JobRecord
 from journal._store import JOBS, Conflict, Receipt, Row, Write
 from journal.errors import (
@@ -77,8 +78,8 @@ class Caller:
         """Commit `write` together with a new version of `call` that has `fields`. Return a `Receipt` or `Conflict`."""
         while True:
             row = self.calls.get((call.kind, call.key)) or Row(b"", 0, call)
-            own = jobs.supersede(row, self.ctx.now(), **fields)
-            result = yield from self.commit(jobs.combine(write, own))
+            own = changes.supersede(row, self.ctx.now(), **fields)
+            result = yield from self.commit(changes.combine(write, own))
             if isinstance(result, Receipt):
                 self.calls[call.kind, call.key] = Row(b"", result.position + len(write.records), own.records[0])
                 return Receipt(write, result.position)
@@ -248,7 +249,7 @@ class Execution(Caller):
 
     def interrupt(self, error: BaseException) -> None:
         """Treat an exception such as `SystemExit` like the death of the process."""
-        self.endings.append(jobs.death(self.job, self.handler.retry, error_text(error, self.ctx.redact)))
+        self.endings.append(changes.death(self.job, self.handler.retry, error_text(error, self.ctx.redact)))
 
     def finish(self, result: bytes | None) -> Steps[list[Row]]:
         """Wait for the running calls, then record the result or the suspension. Return the changed jobs."""
@@ -264,8 +265,8 @@ class Execution(Caller):
                 yield Log("warning", "effect_not_replayed", {"key": decode_key(key), **job})
         changed = []
         if (event == "complete" and is_settled and not self.job.order) or fields.get("reason") == "sleep":
-            changed = changed_jobs((yield jobs.change(self.claim, event, now, **fields)))  # This needs no reads.
-        return changed or changed_jobs((yield jobs.end_execution(self.claim, event, now, fields)))
+            changed = changed_jobs((yield changes.change(self.claim, event, now, **fields)))  # This needs no reads.
+        return changed or changed_jobs((yield changes.end_execution(self.claim, event, now, fields)))
 
 
 def _precedence(ending: tuple[str, dict[str, Any]]) -> tuple[bool, bool, int]:

@@ -10,7 +10,7 @@ import msgspec
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
-from journal._core.effects import unreadable_result
+from journal._core.effects.protocol import unreadable_result
 from journal._core.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._core.validation import check_function, describe_mistake
 from journal._limits import VALUE_BYTES_MAX

@@ -15,19 +15,22 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from journal._core import erasure, jobs, outbox, scheduling
-from journal._core.effects import nanoseconds
-from journal._core.execution import Execution
-from journal._core.job_queries import first_unfinished, key_of
+from journal._core.jobs import changes, queue
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.reading import first_unfinished, key_of
+from journal._core.jobs.states import runs_alone
+from journal._core.log import outbox
+from journal._core.maintenance import erasure
 from journal._core.requests import Steps
+from journal._core.validation import nanoseconds
 from journal._records import WorkerRow
 from journal._runtime.threads import ThreadCall, Wakeup
 from journal._store import TIME_MAX, WORKERS, Decision, Row, Write, decode_row, encode, scan_all
-from journal.app.runner import Registry, Runner
+from journal.app.registry import Registry
 from journal.app.waiters import POLL_SECONDS
+from journal.app.worker.runner import Runner
 from journal.errors import error_text
 from journal.values import Cursor, Recovered
-from recovery.jobs import runs_alone
 
 SHUTDOWN_SECONDS: Final = 30
 _SWEEP_SECONDS: Final = 0.5
@@ -213,7 +216,7 @@ class Worker:
         with self._reporting():
             # The remaining jobs can start nothing more. Release them, so that the exit does not count as a death.
             for execution in filter(None, self._active.values()):
-                session.run(_commit(jobs.end_execution(execution.claim, "release", session.ctx.now(), {})))
+                session.run(_commit(changes.end_execution(execution.claim, "release", session.ctx.now(), {})))
             if self._is_background:
                 session.run(_commit(Write(rows=[(self._row_key, None)])))
 
@@ -249,13 +252,13 @@ class Worker:
     def _sweep(self) -> None:
         session, cursors = self._session, self._invalid_cursors
         with self._reporting():
-            self._count(session.run(scheduling.rescue(session.ctx, session.handlers, session.executing)))
+            self._count(session.run(queue.rescue(session.ctx, session.handlers, session.executing)))
         for name, handler in session.handlers.items():
             with self._reporting():
-                session.run(scheduling.wake_held(session.ctx, handler, self._registry.declared))
+                session.run(queue.wake_held(session.ctx, handler, self._registry.declared))
                 # A background worker checks one batch per sweep, and `recover` checks all of them once.
                 while self._is_background or cursors.get(name) != b"":
-                    cursors[name] = session.run(scheduling.wake_decodable(session.ctx, handler, cursors.get(name, b"")))
+                    cursors[name] = session.run(queue.wake_decodable(session.ctx, handler, cursors.get(name, b"")))
                     if self._is_background:
                         break
         self._sweep_at, self._head, self._has_lookups = time.monotonic() + _SWEEP_SECONDS, -1, True
@@ -263,7 +266,7 @@ class Worker:
     def _start_lookups(self) -> bool:
         session, effects = self._session, self._registry.effects
         self._has_lookups = False
-        for row in session.run(scheduling.due_lookups(session.ctx, [*effects], self._free_slots(), session.executing)):
+        for row in session.run(queue.due_lookups(session.ctx, [*effects], self._free_slots(), session.executing)):
             effect = effects[row.record.name]
             run = session.run_async if effect.function.is_async else session.run
             self._start(row, None, partial(run, effect.check_stored(session, row)), effect.function.is_async)
@@ -278,7 +281,7 @@ class Worker:
                 return
             handler = handlers[self._next_handler % len(handlers)]
             with self._reporting():
-                poll = session.run(scheduling.claim(session.ctx, handler, slots, is_idle=not self._active))
+                poll = session.run(queue.claim(session.ctx, handler, slots, is_idle=not self._active))
                 if poll.needs_idle_worker:
                     return
                 self._next_at = min(self._next_at, poll.next_at)

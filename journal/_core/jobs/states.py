@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from journal._records import UNFINISHED
 from recovery.retry import Retry
-
-UNFINISHED: Final = ("pending", "running", "waiting", "parked")
-FINISHED: Final = ("completed", "cancelled")
-STATUSES: Final = UNFINISHED + FINISHED
 
 TRANSITIONS: Final = {
     # A worker has seen the job but cannot run it yet.

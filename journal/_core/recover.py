@@ -10,13 +10,14 @@ from operator import methodcaller
 from typing import Any, Final
 
 from journal._codec.keys import decode_key
-from journal._core import ledger, outbox, queries
-from journal._core.effects import EffectCall, new_call, running_owner
-from journal._core.hooks import Hooks
+from journal._core.effects import ledger
+from journal._core.effects.protocol import EffectCall, new_call, running_owner
+from journal._core.log import outbox, reading
+from journal._core.log.hooks import Hooks
 from journal._core.requests import Callback, CallbackError, CallEach, Context, Join, Log, Progress, Read, Spawn, Steps
 from journal._core.validation import check_function, check_int, check_stream
 from journal._records import ACCEPTED, AT_MOST_ONCE, FAILED, IDEMPOTENT, INTENT, UNCERTAIN
-from journal._store import PASSED, Decision, Priority, Reader, Row, Write, pack_u64, scan_all, shorten
+from journal._store import PASSED, Decision, Reader, Row, SpaceClass, Write, pack_u64, scan_all, shorten
 from journal.errors import (
     CorruptRecordError,
     EffectConflictError,
@@ -29,7 +30,7 @@ from journal.errors import (
 )
 from journal.values import Committed
 from recovery import Intent, Settled
-from recovery.walker import ANSWERS, Effect, Operation, Status, Walker
+from recovery.walker import ANSWERS, Operation, PlannedEffect, Status, Walker
 
 _STOP_REASONS: Final[dict[type, str]] = {
     EffectFailedError: "failed",
@@ -69,7 +70,7 @@ def recover(
         raise ValueError(f"on_orphaned must be 'stop' or 'ignore', not {on_orphaned!r}")
     if progress is not None:
         check_function(progress, "progress", ("cursor", "head"), ctx.is_async)
-    pages = queries.operation_pages(ctx.store, hooks.schema, stream, cursor, limit)
+    pages = reading.operation_pages(ctx.store, hooks.schema, stream, cursor, limit)
     walk = _Recovery(ctx, pages, stream, on_orphaned == "stop", cursor, concurrency, intents, policies, progress).walk()
     return _drain_first(ctx, hooks, walk) if ctx.drains_outbox else walk
 
@@ -94,7 +95,7 @@ class _Recovery(Walker):
         self._passed: set[bytes] = set()
 
     def begin(self) -> Steps[None]:
-        self._head = yield from queries.check_readable(self._stream, self.window.cursor)
+        self._head = yield from reading.check_readable(self._stream, self.window.cursor)
 
     def finish(self, settled: Settled) -> Steps[None]:
         fields = {"cursor": int(settled), **vars(settled)}
@@ -158,7 +159,7 @@ class _Recovery(Walker):
                     keys[link].append(row.record.key)
         return keys
 
-    def look_up(self, effect: Effect) -> Steps[Status]:
+    def look_up(self, effect: PlannedEffect) -> Steps[Status]:
         call: EffectCall = effect.call
         try:
             state = call.hint = yield call.read_state()
@@ -173,17 +174,17 @@ class _Recovery(Walker):
             return Status("unfinished", record)
         return Status("reused") if state.record.phase is ACCEPTED else _uncertain(call, state)
 
-    def settle(self, effect: Effect, following: Effect | None) -> Steps[Row]:
+    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Row]:
         call: EffectCall = effect.call
         call.following, call.check_halted = following.call if following else None, self.check_halted
         return call.settle()
 
-    def status_of(self, effect: Effect, state: Row) -> Status:
+    def status_of(self, effect: PlannedEffect, state: Row) -> Status:
         call: EffectCall = effect.call
         call.following = None
         return _uncertain(call, state) if state.record.phase is UNCERTAIN else Status(call.how)
 
-    def status_of_error(self, effect: Effect, error: Exception) -> Steps[Status]:
+    def status_of_error(self, effect: PlannedEffect, error: Exception) -> Steps[Status]:
         if isinstance(error, CallbackError):
             return Status("failed", error=error.error)
         if isinstance(error, EffectPrunedError):
@@ -194,7 +195,7 @@ class _Recovery(Walker):
             return Status(_STOP_REASONS[type(error)], error=error)
         raise error
 
-    def withdraw(self, effects: list[Effect]) -> Steps[None]:
+    def withdraw(self, effects: list[PlannedEffect]) -> Steps[None]:
         for effect in effects:
             yield from effect.call.withdraw()
 
@@ -209,7 +210,7 @@ class _Recovery(Walker):
                     return decode_key(key)
         return None
 
-    def mark_passed(self, effect: Effect) -> Steps[None]:
+    def mark_passed(self, effect: PlannedEffect) -> Steps[None]:
         call: EffectCall = effect.call
         mark = _passed_key(call.operation, call.encoded_key)
         now = self._ctx.now()
@@ -230,7 +231,7 @@ class _Recovery(Walker):
         # If consumers share the stream, the other keys were passed by another consumer.
         keys = operation.unfinished if self._finds_orphans else [one.call.encoded_key for one in operation.effects]
         if marks := self._passed.intersection(_passed_key(operation.committed.position, key) for key in keys):
-            yield Write(rows=[(mark, None) for mark in marks], priority=Priority.CLEANUP)
+            yield Write(rows=[(mark, None) for mark in marks], space_class=SpaceClass.CLEANUP)
 
     def call(self, function: Callable[..., Any], *arguments: Any) -> Steps[Any]:
         return (yield Callback(function, arguments))

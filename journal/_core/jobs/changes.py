@@ -16,30 +16,40 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal._codec.keys import check_name, decode_key
-from journal._core.job_queries import (
-    cursor_key,
+from journal._core.effects.ledger import is_open, read_effect
+from journal._core.jobs.reading import (
     find_handler,
     find_job,
+    handler_cursor_key,
     key_of,
     list_jobs,
     read_callers,
     read_calls,
     read_workers,
-    scan_valid,
 )
-from journal._core.ledger import SETTLED, is_permanent, may_have_happened, row_keys
+from journal._core.jobs.states import TRANSITIONS, after_death
 from journal._core.requests import Context, Read, Steps
 from journal._limits import REASON_BYTES_MAX
-from journal._records import CLEARED, FAILED, UNCERTAIN, VIA_RESOLVE, CallRecord, CursorRow, EffectEntry, JobRecord
+from journal._records import (
+    CLEARED,
+    FAILED,
+    UNCERTAIN,
+    UNFINISHED,
+    VIA_RESOLVE,
+    CallRecord,
+    CursorRow,
+    EffectEntry,
+    JobRecord,
+)
 from journal._store import (
     BLOCKED,
     HANDLERS,
     JOBS,
-    QUEUES,
+    ORDER_GROUPS,
     Decision,
-    Priority,
     Reader,
     Row,
+    SpaceClass,
     Write,
     digest,
     encode,
@@ -47,9 +57,9 @@ from journal._store import (
     index_keys,
     name_key,
     prefix_end,
+    scan_valid,
 )
 from journal.errors import EffectConflictError
-from recovery.jobs import TRANSITIONS, UNFINISHED, after_death
 from recovery.retry import Retry
 
 Find = Callable[[Reader], Row]
@@ -72,12 +82,12 @@ def supersede(row: Row, at: int, **fields: Any) -> Write:
 
 
 def combine(*writes: Write) -> Write:
-    """Return one atomic write with the contents of several, and the highest of their priorities."""
+    """Return one atomic write with the contents of several, and the highest of their space classes."""
     return Write(
         {key: position for write in writes for key, position in write.guards.items()},
         [record for write in writes for record in write.records],
         [row for write in writes for row in write.rows],
-        max([write.priority for write in writes], default=Priority.NEW_WORK),
+        max([write.space_class for write in writes], default=SpaceClass.NEW_WORK),
         incarnation=max([write.incarnation for write in writes], default=""),
     )
 
@@ -97,7 +107,7 @@ def _fresh_budgets(job: JobRecord) -> dict[str, int]:
 
 def save_cursor(job: JobRecord, at: int) -> Write:
     """Return the write that moves a handler's cursor to a job."""
-    return Write(rows=[(cursor_key(job.handler), encode(CursorRow(job.operation, job.stream, at)))])
+    return Write(rows=[(handler_cursor_key(job.handler), encode(CursorRow(job.operation, job.stream, at)))])
 
 
 def retry(ctx: Context, find: Find, actor: str | None = None, note: str | None = None) -> Steps[bool]:
@@ -122,7 +132,7 @@ def cancel(ctx: Context, find: Find, reason: Any, actor: str | None = None) -> S
         if job.status not in TRANSITIONS["cancel"]:
             return Write()
         write = change(row, "cancel", at, reason=reason, owner=job.owner, actor=actor)
-        write.priority = Priority.CLEANUP  # A full journal cannot be compacted past an unfinished job.
+        write.space_class = SpaceClass.CLEANUP  # A full journal cannot be compacted past an unfinished job.
         return combine(write, *(() if job.owner else _clean_up(reader, job, at)))
 
     return bool((yield Decision(decide)).write.records)
@@ -139,7 +149,9 @@ def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
     count = 0
     for op_id in (yield Read(lambda reader: [row.record.op_id for row in list_jobs(reader, handler, UNFINISHED)])):
         count += yield from cancel(ctx, partial(find_job, handler=handler, op_id=op_id), reason, actor)
-    yield Write(rows=[(HANDLERS + handler.encode(), None), (cursor_key(handler), None)], priority=Priority.CLEANUP)
+    yield Write(
+        rows=[(HANDLERS + handler.encode(), None), (handler_cursor_key(handler), None)], space_class=SpaceClass.CLEANUP
+    )
     return count
 
 
@@ -249,18 +261,5 @@ def _clean_up(reader: Reader, job: JobRecord, at: int) -> Iterator[Write]:
 
 def read_queue(reader: Reader, handler: str, order: bytes) -> list[Row]:
     """Read a handler's first two queued or running jobs whose encoded `ordered_by` value is `order`."""
-    prefix = QUEUES + name_key(handler) + order
+    prefix = ORDER_GROUPS + name_key(handler) + order
     return list(islice(scan_valid(reader, prefix, prefix_end(prefix), 2), 2))
-
-
-def read_effect(reader: Reader, encoded_key: bytes) -> Row | None:
-    """Read an effect's state, or `None` if it is new or pruned."""
-    closed, _, opened = reader.get(row_keys(encoded_key))
-    return closed or opened
-
-
-def is_open(state: Row | None) -> bool:
-    """Return whether an effect may have happened and has no final outcome."""
-    if state is None or state.record.phase in (*SETTLED, CLEARED):
-        return False
-    return may_have_happened(state.record) and not is_permanent(state.record)

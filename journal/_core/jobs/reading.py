@@ -12,9 +12,18 @@ from typing import Any, Final
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
-from journal._core.schemas import decode_envelope
-from journal._core.streams import epoch_of, read_epoch
-from journal._records import AppRecord, CallRecord, CursorRow, EffectEntry, HandlerRow, JobRecord, StepRecord, WorkerRow
+from journal._core.log.schemas import decode_envelope
+from journal._core.log.streams import epoch_of, read_epoch
+from journal._records import (
+    STATUSES,
+    UNFINISHED,
+    CursorRow,
+    EffectEntry,
+    HandlerRow,
+    JobRecord,
+    StepRecord,
+    WorkerRow,
+)
 from journal._store import (
     CALLERS,
     CALLS,
@@ -29,17 +38,17 @@ from journal._store import (
     Row,
     Store,
     callee_key,
+    checked,
     decode_row,
     identity_key,
     job_key,
     name_key,
     prefix_end,
     scan_all,
-    scan_range,
+    scan_valid,
 )
-from journal.errors import CorruptRecordError, InvalidCompactionError, JobConflictError, JobNotFoundError
-from journal.values import Committed, JobInfo
-from recovery.jobs import STATUSES, UNFINISHED
+from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
+from journal.values import JobInfo
 
 CURSOR_PREFIX: Final = "handler:"
 """Precedes a handler's name in the name of its saved cursor."""
@@ -50,22 +59,9 @@ def key_of(job: JobRecord) -> bytes:
     return job_key(job.handler, job.operation)
 
 
-def cursor_key(handler: str) -> bytes:
+def handler_cursor_key(handler: str) -> bytes:
     """Return the row key of a handler's saved cursor."""
     return CURSORS + (CURSOR_PREFIX + handler).encode()
-
-
-def checked(rows: Iterable[Row]) -> Iterator[Row]:
-    """Yield scanned rows. Raise `CorruptRecordError` at a corrupt one."""
-    for row in rows:
-        if row.problem is not None:
-            raise CorruptRecordError(row.position or None, row.problem)
-        yield row
-
-
-def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
-    """Yield a range of rows without the corrupt ones, so that a corrupt job does not stop the others."""
-    return (row for row in scan_range(reader, start, end, page) if row.problem is None)
 
 
 def read_handlers(reader: Reader) -> dict[str, HandlerRow]:
@@ -122,15 +118,6 @@ def find_handler(reader: Reader, name: str) -> HandlerRow:
     return handlers[name]
 
 
-def envelopes(reader: Reader, stream: str, after: int, page_size: int = PAGE_RECORDS) -> Iterator[Committed]:
-    """Yield a stream's operations of all epochs after a position, without decoding their payloads."""
-    is_last = False
-    while not is_last:
-        page = reader.read_operations(stream, after, page_size)
-        yield from map(decode_envelope, page.operations)
-        after, is_last = page.through, page.is_last
-
-
 def unrecorded(handler: str, position: int, operation: Any, payload: bytes = b"") -> Row:
     """Return the row that represents a job in the backlog, given its operation and that operation's position."""
     at = operation.at
@@ -145,7 +132,9 @@ def after_cursor(
 
     A job that has no record yet has its operation's JSON as the row's `value`, which saves a worker from reading it again.
     """
-    saved, cursor, epoch_row = reader.get([HANDLERS + handler.encode(), cursor_key(handler), EPOCHS + stream.encode()])
+    saved, cursor, epoch_row = reader.get(
+        [HANDLERS + handler.encode(), handler_cursor_key(handler), EPOCHS + stream.encode()]
+    )
     epoch = epoch_of(epoch_row)
     start = decode_row(saved, HandlerRow).start if saved else 0
     after = max(after, start, epoch.start, epoch.floor, decode_row(cursor, CursorRow).cursor if cursor else 0)
@@ -233,22 +222,3 @@ def info_of(row: Row) -> JobInfo:
         operation_position=job.operation,
         position=row.position,
     )
-
-
-def describe(record: AppRecord, *, with_content: bool = False) -> dict[str, Any]:
-    """Return a record's fields for logging. `with_content` adds its result, arguments or value, for a `LogEntry`."""
-    job = key_of(record) if isinstance(record, JobRecord) else record.job
-    fields: dict[str, Any] = {"handler": job[9:].decode(), "operation_position": int.from_bytes(job[:8])} if job else {}
-    if isinstance(record, JobRecord):
-        fields |= {name: getattr(record, name) for name in ("stream", "op_id", "status", "reason", "error", "wait")}
-        fields |= {"due_at": record.due_at or None, "key": record.effect and decode_key(record.effect)}
-        label, content = "result", record.result
-    elif isinstance(record, CallRecord):
-        fields |= {record.kind: record.name, "key": decode_key(record.key), "due_at": record.due_at or None}
-        label, content = "arguments", record.arguments
-    else:
-        fields["wait"] = record.name
-        label, content = "value", record.value
-    if not isinstance(record, CallRecord) and record.actor:
-        fields |= {"actor": record.actor, "note": record.note}
-    return fields | {label: decode_json(content)} if content and with_content else fields

@@ -1,4 +1,4 @@
-"""Appending operations, and saved cursors."""
+"""Appending operations."""
 
 from __future__ import annotations
 
@@ -13,35 +13,30 @@ from msgspec.structs import replace
 
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core import snapshots
-from journal._core.hooks import Hooks, State, as_hook
-from journal._core.requests import Context, Read, Steps
-from journal._core.schemas import Schema
-from journal._core.streams import FIRST_EPOCH, Epoch, check_cursor, epoch_of, sequence_of
+from journal._core.log import snapshots
+from journal._core.log.hooks import Hooks, State, as_hook
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
+from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
-from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import ERASED_PREFIX, CursorRow, OperationRecord, is_erased
+from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
+from journal._records import ERASED_PREFIX, OperationRecord, is_erased
 from journal._store import (
-    CURSORS,
     DIGEST_BYTES,
     EPOCHS,
     NAME_BYTES_MAX,
     STREAMS,
     Conflict,
     Decision,
-    Priority,
     Reader,
     Receipt,
     Row,
     Write,
-    decode_row,
     digest,
-    encode,
     identity_key,
-    scan_all,
 )
 from journal.errors import IdentityConflictError, InvalidOperationError, SequenceConflictError
-from journal.values import AlreadyCommitted, Committed, Cursor, SavedCursor
+from journal.values import AlreadyCommitted, Committed
 
 EPOCHS_CACHED_MAX: Final = 16_384
 """The size limit of `Hooks.epochs`, which caches the epochs of compacted and reset streams.
@@ -221,45 +216,3 @@ def _in_order(op_ids: list[str], results: dict[str, _Result]) -> list[_Result]:
         if not result.repeated:
             results[op_id] = replace(result, repeated=True)
     return ordered
-
-
-def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None]:
-    """Save a named cursor. Raise if it is outside the log, or if an operation after it was compacted."""
-    key = cursor_key(name)
-    row = CursorRow(check_int(cursor, "cursor"), None if stream is None else check_stream(stream), ctx.now())
-
-    def decide(reader: Reader, _: object) -> Write:
-        check_cursor(reader, row.stream, row.cursor)
-        # An existing cursor may have to advance before a full journal can be compacted.
-        priority = Priority.CLEANUP if reader.get([key])[0] else Priority.NEW_WORK
-        return Write(rows=[(key, encode(row))], priority=priority)
-
-    yield Decision(decide)
-
-
-def cursor(name: Any) -> Steps[Cursor]:
-    """Return a saved cursor, or 0."""
-    key = cursor_key(name)
-    (row,) = yield Read(lambda reader: reader.get([key]))
-    return Cursor(0 if row is None else decode_row(row, CursorRow).cursor)
-
-
-def cursors() -> Steps[list[SavedCursor]]:
-    """Return all saved cursors, sorted by name."""
-    return list((yield Read(read_cursors)))
-
-
-def delete_cursor(name: Any) -> Steps[None]:
-    """Delete a saved cursor if it exists."""
-    yield Write(rows=[(cursor_key(name), None)], priority=Priority.CLEANUP)
-
-
-def cursor_key(name: Any) -> bytes:
-    """Validate a cursor's name and return the key of its row."""
-    return CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
-
-
-def read_cursors(reader: Reader) -> list[SavedCursor]:
-    """Read all saved cursors, sorted by name."""
-    rows = [(row.key[1:], decode_row(row, CursorRow)) for row in scan_all(reader, CURSORS)]
-    return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, row.at) for name, row in rows]

@@ -13,13 +13,26 @@ from typing import Any, Final
 
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
-from journal._core import job_queries, queries
-from journal._core.job_queries import after_cursor, checked, find_job, info_of, read_handlers, scan_valid
-from journal._core.jobs import is_open, is_repeated_by_job, is_resend_due, is_resendable, newest_first, read_effect
-from journal._core.ledger import read_state, record_of
-from journal._core.streams import read_stream
+from journal._core.effects import reading as effect_reading
+from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
+from journal._core.jobs import reading as job_reading
+from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
+from journal._core.jobs.reading import after_cursor, find_job, info_of, read_handlers
+from journal._core.log.reading import envelopes
+from journal._core.log.streams import read_stream
+from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
-from journal._records import ERASED, INTENT, UNCERTAIN, VIA_RECONCILE, CallRecord, HandlerRow, OutboxRow
+from journal._records import (
+    ERASED,
+    INTENT,
+    STATUSES,
+    UNCERTAIN,
+    UNFINISHED,
+    VIA_RECONCILE,
+    CallRecord,
+    HandlerRow,
+    OutboxRow,
+)
 from journal._store import (
     BLOCKED,
     DUE,
@@ -39,6 +52,7 @@ from journal._store import (
     Reader,
     Row,
     Store,
+    checked,
     decode_row,
     identity_key,
     name_key,
@@ -46,12 +60,12 @@ from journal._store import (
     prefix_end,
     read_restored,
     scan_all,
+    scan_valid,
     shorten,
     superseded,
 )
 from journal.errors import JobNotFoundError
 from journal.values import Activity, EffectDetail, HandlerStatus, JobDetail, JobPage, LogEntry, Status, WorkerInfo
-from recovery.jobs import STATUSES, UNFINISHED
 
 ACTIVITY_JOBS_MAX: Final = 1_000
 """`activity` reads at most this many finished jobs, and this many operations of each stream."""
@@ -63,7 +77,7 @@ def status(store: Any, now: int) -> Status:
     """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
     head, restored = store.head(), read_restored(store)
     workers = [
-        WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in job_queries.read_workers(store)
+        WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in job_reading.read_workers(store)
     ]
     handlers = [_handler_status(store, name, saved, now) for name, saved in read_handlers(store).items()]
     counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
@@ -122,7 +136,7 @@ def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, af
     position, separator, last_name = str(after or f"{reader.head() + 1}:").partition(":")
     if not (position.isdecimal() and separator and int(position) < 1 << 62):
         raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
-    handlers = read_handlers(reader) if handler is None else {handler: job_queries.find_handler(reader, handler)}
+    handlers = read_handlers(reader) if handler is None else {handler: job_reading.find_handler(reader, handler)}
     statuses = [status] if status else STATUSES
     sources: list[Any] = []
     for name, saved in handlers.items():
@@ -170,7 +184,7 @@ def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit:
 
 def _needing_attention(store: Store) -> Iterator[Row]:
     retried = {row.record.effect for row in checked(scan_all(store, BLOCKED)) if row.record.status == "waiting"}
-    is_alive = cache(partial(job_queries.is_alive, store))
+    is_alive = cache(partial(job_reading.is_alive, store))
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
         is_active = entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner))
@@ -193,7 +207,7 @@ def is_stalled(reader: Reader, state: Row) -> bool:
 
 
 def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list[Row]]:
-    rows = list(islice(job_queries.read_callers(reader, "effect", encoded_key), _CALLERS_MAX))
+    rows = list(islice(job_reading.read_callers(reader, "effect", encoded_key), _CALLERS_MAX))
     jobs = reader.get([JOBS + row.record.job for row in rows if row.record.job])
     return [row.record for row in newest_first(rows)], list(filter(None, jobs))
 
@@ -227,14 +241,14 @@ def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
 def job_detail(reader: Reader, job: Row) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
     (operation,) = checked(reader.read_log(job.record.operation - 1, 1))
-    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + job_queries.key_of(job.record))]
+    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + job_reading.key_of(job.record))]
     effects = []
-    for call in sorted(job_queries.read_calls(reader, job.record), key=lambda row: row.position):
+    for call in sorted(job_reading.read_calls(reader, job.record), key=lambda row: row.position):
         outcomes = read_outcomes(reader, call.record.kind, call.record.key)
         rows += read_versions(reader, call) + outcomes
         if call.record.kind == "effect" and outcomes and record_of(outcomes[0]):
             effects.append(_effect_detail(reader, outcomes[0]))
-    timeline = [queries.log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
+    timeline = [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
     payload = operation.record.payload
     return JobDetail(info_of(job), decode_json(payload or b"null"), job.record.result == ERASED, effects, timeline)
 
@@ -247,7 +261,7 @@ def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
             rows.append(operation)
             for kind, key in linked_outcomes(reader, stream).get(operation.position, ()):
                 rows += read_outcomes(reader, kind, key)
-    return [queries.log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
+    return [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
 
 
 def linked_outcomes(reader: Reader, stream: str) -> dict[int, list[tuple[str, bytes]]]:
@@ -289,7 +303,11 @@ def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
     state = read_effect(reader, encoded_key) if kind == "effect" else None
-    return queries.read_events(reader, state) + queries.read_late_events(reader, encoded_key) if state else []
+    return (
+        effect_reading.read_events(reader, state) + effect_reading.read_late_events(reader, encoded_key)
+        if state
+        else []
+    )
 
 
 def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
@@ -319,8 +337,8 @@ def _submission_times(reader: Reader, handler: HandlerRow, since: int) -> list[i
     epoch, sequence = read_stream(reader, handler.stream)
 
     def is_recent(after: int) -> bool:
-        first = next(job_queries.envelopes(reader, handler.stream, after, 1), None)
+        first = next(envelopes(reader, handler.stream, after, 1), None)
         return first is None or (first.at > since and first.sequence > sequence - ACTIVITY_JOBS_MAX)
 
     after = bisect_left(range(reader.head()), True, lo=max(handler.start, epoch.start), key=is_recent)
-    return [each.at for each in islice(job_queries.envelopes(reader, handler.stream, after), ACTIVITY_JOBS_MAX)]
+    return [each.at for each in islice(envelopes(reader, handler.stream, after), ACTIVITY_JOBS_MAX)]

@@ -10,15 +10,15 @@ import msgspec
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import ValueRejectedError
-from journal._core.effects import has_succeeded, running_owner
-from journal._core.jobs import waking_jobs
-from journal._core.ledger import advance, follow, read_state, record_of, row_keys
-from journal._core.queries import read_late_events
+from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
+from journal._core.effects.protocol import has_succeeded, running_owner
+from journal._core.effects.reading import read_late_events
+from journal._core.jobs.changes import waking_jobs
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._limits import PROOF_BYTES_MAX
 from journal._records import ACCEPTED, CLEARED, FAILED, UNCERTAIN, VIA_RESOLVE, EffectEntry, Phase, PrunedRecord
-from journal._store import RESTORED_KEY, Decision, Priority, Reader, Receipt, Row, Write, encode, read_restored
+from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
 from journal.errors import (
     EffectConflictError,
     EffectInFlightError,
@@ -55,7 +55,7 @@ def resolve(
         if phase is FAILED:
             yield from _reject_in_flight(ctx, key, state)
         entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
-        if isinstance((yield waking_jobs(advance(state, [entry], Priority.OUTCOME), entry, resend=resend)), Receipt):
+        if isinstance((yield waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)), Receipt):
             return
 
 

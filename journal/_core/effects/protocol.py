@@ -23,8 +23,8 @@ import msgspec
 
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import TypeCodec, TypeMismatchError, ValueRejectedError
-from journal._core import late, ledger
-from journal._core.ledger import SETTLED, advance, follow, record_of
+from journal._core.effects import late, ledger
+from journal._core.effects.ledger import SETTLED, advance, follow, record_of
 from journal._core.requests import (
     Acquire,
     Callback,
@@ -41,7 +41,7 @@ from journal._core.requests import (
     Steps,
     Suspended,
 )
-from journal._core.validation import check_function, check_seconds, describe_mistake
+from journal._core.validation import check_function, check_seconds, describe_mistake, nanoseconds
 from journal._limits import PROOF_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import (
     ACCEPTED,
@@ -67,9 +67,9 @@ from journal._store import (
     Conflict,
     Decision,
     OwnerStatus,
-    Priority,
     Reader,
     Row,
+    SpaceClass,
     Write,
     read_restored,
     shorten,
@@ -92,9 +92,7 @@ from journal.errors import (
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide
 
-_OUTCOME: Final = Priority.OUTCOME
-_DURATION_NS_MAX: Final = 1 << 61
-"""About 73 years. Longer durations are cut to this, so that a deadline fits into 64 bits."""
+_OUTCOME: Final = SpaceClass.OUTCOME
 
 
 class Supervisor(Protocol):
@@ -687,11 +685,6 @@ def unreadable_result(key: Key, returns: TypeCodec, position: int, error: Except
         f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; "
         "set the return annotation or returns= to a union of the old and the new type"
     )
-
-
-def nanoseconds(seconds: float) -> int:
-    """Convert seconds to nanoseconds, rounding up."""
-    return math.ceil(min(seconds * 1_000_000_000, _DURATION_NS_MAX))
 
 
 def _ending(state: Row, phase: Phase, at: int, reason: str, error: str | None) -> EffectEntry:

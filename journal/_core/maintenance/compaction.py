@@ -1,9 +1,7 @@
-"""Removing old data: `compact`, `reset` and `prune_effects`.
+"""Removing old data: `compact` and `reset`.
 
 A compaction takes effect when its record is committed. The payloads are then dropped in bounded transactions. A row in
 `DELETIONS` tracks the progress, so that the next `compact` in any process resumes after a crash.
-
-A pruned effect or step leaves a tombstone with the digest of its key, so that it never runs again.
 """
 
 from __future__ import annotations
@@ -11,26 +9,25 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from functools import partial
-from operator import methodcaller
 from typing import Any, Final, NoReturn
 
 import msgspec
 from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, encode_key
-from journal._core import job_queries, queries
-from journal._core.hooks import Hooks, State
-from journal._core.ledger import is_permanent, scan_phases
-from journal._core.operations import cursor_key, read_cursors
-from journal._core.requests import Callback, CallbackError, Context, Log, Read, Steps
-from journal._core.schemas import Schema, decode_envelope
-from journal._core.snapshots import Projector, read_snapshot
-from journal._core.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
-from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream, check_time
+from journal._core.effects.ledger import is_permanent, scan_phases
+from journal._core.effects.reading import effect_key_of
+from journal._core.jobs import reading as job_reading
+from journal._core.log import reading as log_reading
+from journal._core.log.cursors import cursor_key, read_cursors
+from journal._core.log.hooks import Hooks, State
+from journal._core.log.schemas import Schema, decode_envelope
+from journal._core.log.snapshots import Projector, read_snapshot
+from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
+from journal._core.requests import Callback, Context, Read, Steps
+from journal._core.validation import check_bool, check_int, check_iterable, check_stream
 from journal._limits import PROOF_BYTES_MAX
 from journal._records import (
-    ACCEPTED,
-    CLEARED,
     FAILED,
     INTENT,
     UNCERTAIN,
@@ -38,28 +35,20 @@ from journal._records import (
     CompactionRecord,
     DeletionRow,
     LogRecord,
-    PrunedRecord,
     ResetRecord,
-    StepRecord,
 )
 from journal._store import (
     DELETIONS,
-    EFFECTS,
-    PAGE_RECORDS,
     PASSED,
     SNAPSHOTS,
-    STEPS,
     Decision,
-    Priority,
     Reader,
     Row,
+    SpaceClass,
     Write,
     decode_row,
-    digest,
     encode,
     identity_key,
-    index_keys,
-    prefix_end,
     scan_all,
 )
 from journal.errors import CorruptRecordError, InvalidCompactionError, JournalFullError
@@ -67,8 +56,6 @@ from journal.values import Cursor
 
 # Limits per transaction. They bound how long other writers wait, and the free space that the transaction needs.
 DROP_RECORDS_MAX: Final = 1_024
-PRUNE_KEYS_MAX: Final = 128
-PRUNE_EVENTS_MAX: Final = 1_024
 
 
 def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
@@ -95,7 +82,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
             state = yield from Projector(hooks, stream).catch_up()
     yield Decision(partial(compaction.decide, ctx.now(), state))
     yield from _drop_payloads(hooks.schema, stream)
-    return (yield from queries.floor(stream))
+    return (yield from log_reading.floor(stream))
 
 
 class _Compaction(msgspec.Struct, frozen=True):
@@ -122,12 +109,12 @@ class _Compaction(msgspec.Struct, frozen=True):
         """Return the write that compacts the stream. `state` includes every operation that is dropped."""
         epoch, last = self.locate(reader)
         if not last:
-            return Write(priority=Priority.CLEANUP)
+            return Write(space_class=SpaceClass.CLEANUP)
         passed = list(self._passed_rows(reader))
         rows: list[tuple[bytes, bytes | None]] = [(row.key, None) for _, row in passed]
         floor = last if last > epoch.start else 0
         if floor:  # operations of earlier epochs cannot be read, so nothing depends on them
-            job_queries.check_finished(reader, self.stream, last)
+            job_reading.check_finished(reader, self.stream, last)
             self._check_cursors(reader, last)
             self._check_effects(reader, epoch, passed)
             self._check_state(reader, epoch, last)
@@ -139,7 +126,7 @@ class _Compaction(msgspec.Struct, frozen=True):
             self.stream, epoch.number, at, epoch.position, epoch.start, floor, self.through, epoch.is_state_erased
         )
         fits_reserve = state is None or len(state.json) <= PROOF_BYTES_MAX
-        return Write({}, [record], rows, Priority.CLEANUP if fits_reserve else Priority.NEW_WORK)
+        return Write({}, [record], rows, SpaceClass.CLEANUP if fits_reserve else SpaceClass.NEW_WORK)
 
     def _passed_rows(self, reader: Reader) -> Iterator[tuple[int, Row]]:
         for row in scan_all(reader, PASSED):
@@ -173,7 +160,7 @@ class _Compaction(msgspec.Struct, frozen=True):
     def _unsettled_effects(self, reader: Reader, epoch: Epoch) -> Iterator[tuple[int, bytes, str]]:
         """Yield `(operation position, encoded key, error text)` for each effect that may prevent a compaction."""
         for row in scan_phases(reader, INTENT, FAILED, UNCERTAIN):
-            entry, encoded_key = row.record, queries.effect_key_of(row)
+            entry, encoded_key = row.record, effect_key_of(row)
             is_uncertain = entry is not None and entry.phase is UNCERTAIN
             if encoded_key in self.past_effects or (is_uncertain and entry.via is VIA_RESOLVE):
                 continue
@@ -230,9 +217,9 @@ def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
 
     def decide(left: DeletionRow, reached: int, rewrites: Any, reader: Reader, _: object) -> Write:
         if _read_deletion(reader, stream) != left:  # a concurrent compaction came first
-            return Write(priority=Priority.CLEANUP)
+            return Write(space_class=SpaceClass.CLEANUP)
         value = encode(replace(left, after=reached)) if reached < left.through else None
-        return Write({}, (), [(DELETIONS + stream.encode(), value)], Priority.CLEANUP, rewrites)
+        return Write({}, (), [(DELETIONS + stream.encode(), value)], SpaceClass.CLEANUP, rewrites)
 
     count = DROP_RECORDS_MAX
     while left := (yield Read(partial(_read_deletion, stream=stream))):
@@ -270,96 +257,8 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         epoch, sequence = read_stream(reader, stream)
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return Write(answer=epoch.number)
-        job_queries.check_finished(reader, stream, reader.head())
+        job_reading.check_finished(reader, stream, reader.head())
         record = ResetRecord(stream, epoch.number + 1, at, epoch.position)
         return Write({}, [record], [(SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 
     return int((yield Decision(decide)).write.answer)
-
-
-def prune_effects(ctx: Context, settled_before: Any, keep: Any) -> Steps[int]:
-    """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
-    check_time(settled_before, "settled_before")
-    if keep is not None:
-        check_function(keep, "keep", ("record",), ctx.is_async)
-    yield Write(priority=Priority.CLEANUP)  # a read-only handle raises before `keep` is called
-    count = 0
-    for table in (EFFECTS, STEPS):
-        start = table
-        while rows := (yield Read(methodcaller("scan", start, prefix_end(table), PAGE_RECORDS), is_long=True)):
-            start = rows[-1].key + b"\x00"
-            old = []
-            for row in rows:
-                if row.problem is None and row.record.at < settled_before and (yield from _may_prune(row, keep)):
-                    old.append(row)  # noqa: PERF401 - a comprehension cannot yield
-            count += yield from _prune(old, ctx.now())
-    if count:
-        yield Log("info", "effects_pruned", {"count": count, "settled_before": settled_before})
-    return count
-
-
-def _may_prune(row: Row, keep: Any) -> Steps[bool]:
-    if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
-        return True
-    if row.record.phase is not ACCEPTED:
-        return False
-    try:
-        record = queries.checked_record(row)
-    except CorruptRecordError:
-        return False
-    try:
-        return keep is None or not (yield Callback(keep, (record,)))
-    except Exception as error:
-        raise CallbackError(error) from error
-
-
-def _prune(states: list[Row], at: int) -> Steps[int]:
-    """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
-
-    Return the number of results that were removed.
-    """
-    count, size = 0, PRUNE_KEYS_MAX
-    while states:
-        priority = Priority.CLEANUP if size == 1 else Priority.NEW_WORK
-        try:
-            write = (yield Decision(partial(_decide_prune, states[:size], at, priority))).write
-        except JournalFullError:
-            if size == 1:
-                raise
-            size //= 2
-        else:
-            count += sum(record.key is not None for _, record in write.rewrites)
-            states, size = states[write.answer :], min(2 * size, PRUNE_KEYS_MAX)
-    return count
-
-
-def _decide_prune(states: list[Row], at: int, priority: Priority, reader: Reader, _: object) -> Write:
-    """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
-
-    A state is skipped if it has changed, is corrupt, or is needed by an unfinished job.
-    """
-    rows: list[tuple[bytes, None]] = []
-    rewrites: dict[int, PrunedRecord] = {}
-    examined, late_events = 0, queries.read_late_events(reader)
-    for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
-        if len(rewrites) >= PRUNE_EVENTS_MAX:
-            break
-        examined += 1
-        if current is None or current.position != state.position:
-            continue
-        try:
-            if job_queries.is_needed(reader, state.record):
-                continue
-            events = queries.read_events(reader, state)
-        except CorruptRecordError:
-            continue
-        if state.key.startswith(EFFECTS):
-            late = [event for event in late_events if event.record.key == state.record.key]
-            events += late
-            rows += [(event.key, None) for event in late]
-        rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
-        if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
-            guarantee = getattr(state.record, "guarantee", None)
-            rewrites[state.position] = PrunedRecord(state.position, at, digest(state.key), guarantee)
-        rows += [(key, None) for key in index_keys(state.record)]
-    return Write({}, (), rows, priority, sorted(rewrites.items()), examined)

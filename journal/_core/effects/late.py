@@ -6,11 +6,11 @@ import contextlib
 
 from msgspec.structs import replace
 
-from journal._core.ledger import advance, phase_of, read_state
-from journal._core.queries import read_events
+from journal._core.effects.ledger import advance, phase_of, read_state
+from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Steps
 from journal._records import ACCEPTED, LATE, PRECEDING, VIA_RUN, EffectEntry
-from journal._store import Decision, Priority, Reader, Row, Write, index_keys
+from journal._store import Decision, Reader, Row, SpaceClass, Write, index_keys
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]
@@ -45,17 +45,19 @@ def commit_decision(ctx: Context, unsent: Unsent) -> Decision:
     intent, ending = unsent
 
     def decide(reader: Reader, _: object) -> Write:
-        write = Write(priority=Priority.OUTCOME)
+        write = Write(space_class=SpaceClass.OUTCOME)
         # If another thread has sent it, the key may already have a new intent with the same fields.
         if id(unsent) in ctx.unsent:
             with contextlib.suppress(EffectPrunedError):
                 state = read_state(reader, intent.key)
                 if state is not None and state.record == intent:
-                    write = advance(state, [replace(ending, previous=state.position)], Priority.OUTCOME)
+                    write = advance(state, [replace(ending, previous=state.position)], SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
                     # A failover lost the intent, and perhaps its operation. Without a record, the effect would run again.
                     first = replace(intent, previous=state.position if state else 0, operation=0)
-                    write = advance(state, [first, replace(ending, previous=PRECEDING, operation=0)], Priority.OUTCOME)
+                    write = advance(
+                        state, [first, replace(ending, previous=PRECEDING, operation=0)], SpaceClass.OUTCOME
+                    )
                 elif ending.via is VIA_RUN:
                     event = replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
                     is_recorded = state and any(row.record == ending for row in read_events(reader, state))

@@ -16,10 +16,11 @@ import msgspec
 
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
-from journal._core import jobs, operations, outbox, waits
-from journal._core.job_queries import find_job, info_of
+from journal._core.jobs import changes, waits
+from journal._core.jobs.reading import find_job, info_of
+from journal._core.log import append, outbox
+from journal._core.log.schemas import Schema
 from journal._core.requests import Read, Steps
-from journal._core.schemas import Schema
 from journal._limits import OP_ID_BYTES_MAX
 from journal._runtime.threads import POLL_SECONDS, LoopWakeup, Wakeup
 from journal._store import Row
@@ -90,7 +91,7 @@ class Handler(Generic[Operation, Returned, Result]):
 
     def _submit(self, session: Session, operation: Operation, id: str | UUID) -> Steps[Job[Result]]:
         hooks, schema = session.handle.hooks, self._schema(session)
-        (added,) = yield from operations.append(session.ctx, hooks, self.stream, [(id, operation)], "", None, schema)
+        (added,) = yield from append.append(session.ctx, hooks, self.stream, [(id, operation)], "", None, schema)
         session.notify(self.name, added.op_id)
         return Job(self._sessions, self._function, added.op_id, added.epoch)
 
@@ -176,22 +177,22 @@ class Job(Generic[Result]):
 
         This never repeats an uncertain or permanently failed effect. Use `Journal.resolve` for those.
         """
-        return self._change(jobs.retry)
+        return self._change(changes.retry)
 
     async def retry_async(self) -> bool:
         """Act like `retry` without blocking the event loop."""
-        return await self._change_async(jobs.retry)
+        return await self._change_async(changes.retry)
 
     def cancel(self, reason: str = "") -> bool:
         """Prevent any further effect of the job from starting. Return `False` if the job had already finished.
 
         A running effect finishes and is recorded, and workers still reconcile an open intent.
         """
-        return self._change(jobs.cancel, reason)
+        return self._change(changes.cancel, reason)
 
     async def cancel_async(self, reason: str = "") -> bool:
         """Act like `cancel` without blocking the event loop."""
-        return await self._change_async(jobs.cancel, reason)
+        return await self._change_async(changes.cancel, reason)
 
     def _change(self, change: Callable[..., Steps[bool]], *arguments: Any) -> bool:
         self._sessions.check_not_suspended((self.handler, self.id))

@@ -10,15 +10,25 @@ from functools import partial
 from operator import methodcaller
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, encode_key
-from journal._core import jobs, steps
-from journal._core.effects import EffectCall, nanoseconds, running_owner
-from journal._core.execution import Caller, Execution
-from journal._core.ledger import SETTLED, is_permanent, may_have_happened, phase_of, record_of
+from journal._core.effects import steps
+from journal._core.effects.ledger import (
+    SETTLED,
+    is_open,
+    is_permanent,
+    may_have_happened,
+    phase_of,
+    read_effect,
+    record_of,
+)
+from journal._core.effects.protocol import EffectCall, running_owner
+from journal._core.jobs import changes
+from journal._core.jobs.execution import Caller, Execution
+from journal._core.jobs.options import Policy
 from journal._core.requests import CallbackError, Read, Steps, Suspended
+from journal._core.validation import nanoseconds
 from journal._records import IDEMPOTENT, UNCERTAIN, CallRecord
 from journal._store import JOBS, Row, Write
 from journal.errors import (
@@ -30,20 +40,6 @@ from journal.errors import (
     Key,
     NotPerformed,
 )
-from recovery.retry import Retry
-
-
-class Policy(msgspec.Struct, frozen=True):
-    """The options of an effect or step that decide what follows a failure."""
-
-    name: str
-    is_keyed: bool
-    retry: Retry
-    not_performed: tuple[type[Exception], ...] = ()
-    permanent: tuple[type[Exception], ...] = ()
-    on_uncertain: str = "park"
-    has_excluded: bool = False
-    key_uses_excluded: bool = False
 
 
 class _Call:
@@ -125,11 +121,11 @@ class StoredCall(_Call):
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
         ctx, retry = self.call.ctx, self.policy.retry
         due_at, failed, started_at = None, row.record.failed_lookups, ctx.now()
-        state = yield Read(partial(jobs.read_effect, encoded_key=self.call.encoded_key))
-        if jobs.is_resend_due(row.record, state):
+        state = yield Read(partial(read_effect, encoded_key=self.call.encoded_key))
+        if changes.is_resend_due(row.record, state):
             self._resend_after = state.position
         try:
-            if self._resend_after or jobs.is_open(state):
+            if self._resend_after or is_open(state):
                 self.call.guarantee = state.record.guarantee
                 yield from self._settle(state)
         except Suspended:  # It may run again. If that is because it is idempotent, check it when the window closes.
@@ -146,7 +142,7 @@ class StoredCall(_Call):
             due_at = getattr(error, "retry_at", None)
             if due_at is None and retry.allows(failed := failed + 1):
                 due_at = ctx.now() + nanoseconds(retry.delay(failed, random))
-        yield jobs.supersede(row, ctx.now(), due_at=due_at, failed_lookups=failed)
+        yield changes.supersede(row, ctx.now(), due_at=due_at, failed_lookups=failed)
 
 
 def skip_lookup(row: Row, at: int) -> Steps[None]:
@@ -154,7 +150,7 @@ def skip_lookup(row: Row, at: int) -> Steps[None]:
 
     The lookup happens when the application next calls the effect.
     """
-    yield jobs.supersede(row, at, due_at=None)
+    yield changes.supersede(row, at, due_at=None)
 
 
 class JobCall(_Call):
@@ -215,7 +211,7 @@ class JobCall(_Call):
     def _check_key_is_stable(self) -> Steps[None]:
         """Park the job if it may already have performed this call under another key."""
         for key in self._execution.unreplayed_keys(self._record):
-            state = yield Read(partial(jobs.read_effect, encoded_key=key))
+            state = yield Read(partial(read_effect, encoded_key=key))
             if phase_of(state) != "none" and may_have_happened(state.record):
                 reason = (
                     f"the same call now has the key {self.call.key!r}, which would repeat it; "

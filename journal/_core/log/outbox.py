@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, decode_json
-from journal._core import operations
-from journal._core.hooks import Hooks
+from journal._core.log import append
+from journal._core.log.hooks import Hooks
+from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
-from journal._core.schemas import Schema
 from journal._core.validation import check_int, check_stream
 from journal._limits import ACTOR_BYTES_MAX
 from journal._records import OutboxRow
@@ -28,9 +28,9 @@ from journal._store import (
     PAGE_RECORDS,
     REFUSED,
     Decision,
-    Priority,
     Reader,
     Row,
+    SpaceClass,
     Write,
     decode_row,
     encode,
@@ -67,7 +67,7 @@ class _TakenError(Exception):
 def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], actor: Any) -> bytes:
     """Check a pair of op_id and operation as `append` does, and return its `OutboxRow`."""
     stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
-    (op_id,), drafts = operations.encode_operations(schema, stream, [item])
+    (op_id,), drafts = append.encode_operations(schema, stream, [item])
     return encode(OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0]))
 
 
@@ -124,9 +124,7 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
     first, deleting = entries[0][1], partial(_deleting, entries)
-    results = yield from operations.append(
-        ctx, hooks, first.stream, operations.Encoded(drafts, deleting), first.actor, None
-    )
+    results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, deleting), first.actor, None)
     appended = sum(not result.repeated for result in results)
     if not appended:
         yield deleting(Write())
@@ -176,7 +174,7 @@ def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
         if row is None:
             return Write()
         again = encode(replace(decode_row(row, OutboxRow), reason=None)) if retry else None
-        return Write(rows=[(row.key, None), (OUTBOX + suffix, again)], priority=Priority.CLEANUP)
+        return Write(rows=[(row.key, None), (OUTBOX + suffix, again)], space_class=SpaceClass.CLEANUP)
 
     receipt = yield Decision(decide)
     return bool(receipt.write.rows)

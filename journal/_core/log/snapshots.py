@@ -15,10 +15,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from journal._codec.payloads import TypeMismatchError, decode_json
-from journal._core.hooks import Hooks, State, as_hook
+from journal._core.log.hooks import Hooks, State, as_hook
+from journal._core.log.schemas import decode_envelope
+from journal._core.log.streams import Epoch, read_epoch, read_stream
 from journal._core.requests import Callback, Read, Steps
-from journal._core.schemas import decode_envelope
-from journal._core.streams import Epoch, read_epoch, read_stream
 from journal._core.validation import check_stream
 from journal._records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode

@@ -1,0 +1,168 @@
+"""Reading effects and their histories.
+
+The `*_pages` functions check their arguments at once and return a lazy iterator of non-empty pages. Other calls may
+commit between any two reads.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from functools import partial
+from operator import attrgetter, itemgetter
+from typing import Any, Final
+
+from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._core.effects.ledger import event_of, phase_prefix, read_state, record_of
+from journal._core.requests import Read, Steps
+from journal._core.validation import check_limit
+from journal._records import (
+    FAILED,
+    UNCERTAIN,
+    EffectEntry,
+)
+from journal._store import (
+    EFFECTS,
+    LATE_OUTCOMES,
+    NAME_BYTES_MAX,
+    OPEN,
+    PAGE_RECORDS,
+    PHASES,
+    Reader,
+    Row,
+    digest,
+    prefix_end,
+    scan_all,
+    superseded,
+)
+from journal.errors import CorruptRecordError
+from journal.values import EffectEvent, EffectRecord
+
+_UNFINISHED_TABLES: Final = (OPEN, phase_prefix(FAILED), OPEN)
+
+
+_TABLES_BY_PHASE: Final = {
+    None: (OPEN, EFFECTS, OPEN),
+    "intent": (OPEN,),
+    "accepted": (EFFECTS,),
+    "uncertain": (phase_prefix(UNCERTAIN),),
+    "failed": (phase_prefix(FAILED),),
+}
+
+
+def record(key: Any) -> Steps[EffectRecord | None]:
+    """Return an effect's record, or `None` if the key is new."""
+    return record_of((yield Read(partial(read_state, encoded_key=encode_key(key)))))
+
+
+def history(key: Any) -> Steps[list[EffectEvent]]:
+    """Return an effect's events, oldest first."""
+    encoded_key = encode_key(key)
+
+    def read(reader: Reader) -> list[Row]:
+        while (state := read_state(reader, encoded_key)) is not None:
+            try:
+                return read_events(reader, state)
+            except CorruptRecordError:
+                if state == read_state(reader, encoded_key):  # otherwise it may have been pruned concurrently
+                    raise
+        return []
+
+    rows = yield Read(read, is_long=True)
+    rows += yield Read(lambda reader: read_late_events(reader, encoded_key))
+    return [event_of(row) for row in sorted(rows, key=attrgetter("position"))]
+
+
+def read_late_events(reader: Reader, encoded_key: bytes | None = None) -> list[Row]:
+    """Read the `late` events of one key, or of all keys. Corrupt rows are left to `verify`."""
+    prefix = LATE_OUTCOMES if encoded_key is None else LATE_OUTCOMES + digest(encoded_key)
+    return [row for row in scan_all(reader, prefix) if row.problem is None]
+
+
+def read_events(reader: Reader, state: Row) -> list[Row]:
+    """Read an effect's events, from the given one back to the first."""
+    rows, key = [state], state.record.key
+    while position := superseded(rows[-1].position, rows[-1].record):
+        if not 0 < position < rows[-1].position:
+            raise CorruptRecordError(rows[-1].position, "its link to the previous event is invalid", decode_key(key))
+        (row,) = reader.read_log(position - 1, 1)
+        if row.position != position or not isinstance(row.record, EffectEntry) or row.record.key != key:
+            raise CorruptRecordError(position, row.problem or "it is not an event of this effect", decode_key(key))
+        rows.append(row)
+    return rows
+
+
+def effect_pages(reader: Reader, phase: Any, prefix: Any, after: Any, limit: Any) -> Iterator[list[EffectRecord]]:
+    """Iterate over pages of effects in key order. Skip corrupt effects, and raise `CorruptRecordError` at the end."""
+    if not isinstance(phase, str | None) or phase not in _TABLES_BY_PHASE:
+        raise ValueError(f"phase must be one of intent, accepted, uncertain, failed, not {phase!r}")
+    prefix = b"" if prefix is None else encode_prefix(prefix)
+    pages = _scan_effects(reader, _TABLES_BY_PHASE[phase], prefix, b"" if after is None else encode_key(after))
+    return _record_pages(pages, phase, check_limit(limit), list_corrupt=False)
+
+
+def unfinished_pages(reader: Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
+    """Iterate over open and failed effects. A corrupt one is listed with the reason `damaged` if its key is known."""
+    pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
+    return _record_pages(pages, None, math.inf, list_corrupt=True)
+
+
+def _record_pages(
+    pages: Iterator[list[Row]], phase: str | None, left: float, *, list_corrupt: bool
+) -> Iterator[list[EffectRecord]]:
+    failure = None
+    while left and (rows := next(pages, None)) is not None:
+        records: list[EffectRecord] = []
+        for row in rows:
+            try:
+                found = checked_record(row)
+            except CorruptRecordError as error:
+                if not list_corrupt or error.key is None:
+                    failure = failure or error
+                    continue
+                key, label = decode_key(effect_key_of(row)), "intent" if row.key.startswith(OPEN) else "failed"
+                found = EffectRecord(key, "", label, 0, 0, 0, None, None, "damaged", error.reason, "", row.position)
+            if found is not None and phase in (None, found.phase):
+                records.append(found)
+                if not (left := left - 1):
+                    break
+        if records:
+            yield records
+    if failure is not None:
+        raise failure
+
+
+def checked_record(row: Row) -> EffectRecord | None:
+    """Return the record for a scanned row. Raise `CorruptRecordError`, with the key if known, if it is corrupt."""
+    if row.problem is not None:
+        key = effect_key_of(row)
+        raise CorruptRecordError(row.position or None, row.problem, decode_key(key) if key else None)
+    return record_of(row)
+
+
+def effect_key_of(row: Row) -> bytes:
+    """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
+    if row.problem is None:
+        return bytes(row.record.key)
+    name = row.key[2 if row.key.startswith(PHASES) else 1 :]
+    return name if row.position and len(name) <= NAME_BYTES_MAX else b""
+
+
+def _scan_effects(reader: Reader, tables: Sequence[bytes], prefix: bytes, after: bytes) -> Iterator[list[Row]]:
+    """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
+    start = max(prefix, after)[:NAME_BYTES_MAX]
+    end = prefix_end(prefix[:NAME_BYTES_MAX]) if prefix else b"\xff" * (NAME_BYTES_MAX + 1)
+    rows: dict[bytes, Row] = {}
+    while start < end:
+        stop = end
+        for table in tables:
+            if page := reader.scan(table + start, table + stop, PAGE_RECORDS):
+                yield [row for row in page if not row.position]  # Their keys are unreliable, so they cannot be merged.
+                rows.update({row.key[len(table) :]: row for row in page if row.position})
+                stop = min(stop, page[-1].key[len(table) :] + b"\x00")
+        # Shortened keys with a common start are not in order, so they are held back until all of them were read.
+        complete = end if stop == end else stop[:NAME_BYTES_MAX]
+        ready = sorted([(effect_key_of(row), row) for name, row in rows.items() if name < complete], key=itemgetter(0))
+        yield [row for key, row in ready if not key or (key > after and has_prefix(key, prefix))]
+        rows = {name: row for name, row in rows.items() if complete <= name < stop}
+        start = stop

@@ -1,0 +1,1 @@
+"""Operations, streams and their state."""

@@ -1,0 +1,200 @@
+"""Reading operations and streams.
+
+The `*_pages` functions check their arguments at once and return a lazy iterator of non-empty pages. Other calls may
+commit between any two reads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterator
+from functools import partial
+from operator import attrgetter
+from typing import Any, Final
+
+from journal._core.log import outbox
+from journal._core.log.hooks import Hooks
+from journal._core.log.schemas import Schema, decode_envelope
+from journal._core.log.streams import (
+    FIRST_EPOCH,
+    Epoch,
+    check_cursor,
+    check_in_log,
+    epoch_of,
+    read_epoch,
+    read_floor,
+    read_stream,
+)
+from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
+from journal._core.validation import check_int, check_limit, check_seconds, check_stream
+from journal._limits import STREAM_BYTES_MAX
+from journal._records import (
+    is_erased,
+)
+from journal._store import (
+    EPOCHS,
+    PAGE_RECORDS,
+    STREAMS,
+    Reader,
+    Row,
+    scan_all,
+)
+from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
+from journal.values import Committed, Cursor
+
+WAIT_INTERVAL_SECONDS: Final = 0.1
+"""The longest pause between polls. Many callers may wait for hours."""
+
+# `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
+
+
+def head() -> Steps[int]:
+    """Return the last position of the log."""
+    return int((yield Read(lambda reader: reader.head())))
+
+
+def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
+    """Return the head once it is past `after`, or when the timeout expires."""
+    if timeout not in (None, math.inf):
+        check_seconds(timeout, "timeout", allow_zero=True)
+    position = yield from check_position(after)
+    if position > after and (yield from outbox.drain(ctx, hooks, 0)):  # A busy log must not starve the outbox.
+        position = yield from head()
+    pause = Pause(math.inf if timeout is None else timeout, WAIT_INTERVAL_SECONDS)
+    polling = ctx.polling if ctx.store.is_remote else {}
+    try:
+        with contextlib.suppress(DeadlineError):
+            while position <= after:
+                is_poller = polling.setdefault("poller", pause) is pause
+                if not (is_poller and (yield from outbox.drain(ctx, hooks, 0))):
+                    yield pause
+                if is_poller or polling.get("head", 0) > after:
+                    position = polling["head"] = yield from head()
+    finally:
+        if polling.get("poller") is pause:
+            del polling["poller"]
+    return Cursor(position)
+
+
+def streams() -> Steps[list[str]]:
+    """Return the sorted names of all streams."""
+    return list((yield Read(lambda reader: [_stream_name(reader, row) for row in scan_all(reader, STREAMS)])))
+
+
+def _stream_name(reader: Reader, row: Row) -> str:
+    name = row.key[1:].decode(errors="replace")
+    # The name in a corrupt row is still right if there are operations under it.
+    is_too_long = len(name.encode()) > STREAM_BYTES_MAX
+    if row.problem is not None and (is_too_long or not reader.last_operation(name, reader.head())):
+        raise CorruptRecordError(None, row.problem)
+    return name
+
+
+def sequence(stream: Any) -> Steps[int]:
+    """Return a stream's last sequence, or 0."""
+    return int((yield Read(partial(read_stream, stream=check_stream(stream))))[1])
+
+
+def epoch(stream: Any) -> Steps[int]:
+    """Return the number of a stream's current epoch."""
+    return int((yield Read(partial(read_epoch, stream=check_stream(stream)))).number)
+
+
+def floor(stream: Any) -> Steps[Cursor]:
+    """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
+    return Cursor((yield Read(partial(read_floor, stream=None if stream is None else check_stream(stream)))))
+
+
+def check_readable(stream: str | None, cursor: Any) -> Steps[int]:
+    """Check that the operations after a cursor can be read, and return the head."""
+    return int((yield Read(partial(check_cursor, stream=stream, cursor=check_int(cursor, "cursor")))))
+
+
+def check_position(cursor: Any) -> Steps[int]:
+    """Check that a cursor is within the log, and return the head."""
+    return int((yield Read(partial(check_in_log, cursor=check_int(cursor, "cursor")))))
+
+
+def operation_pages(reader: Reader, schema: Schema, stream: Any, after: Any, limit: Any) -> Iterator[list[Committed]]:
+    """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
+    stream = None if stream is None else check_stream(stream)
+    return _operation_pages(reader, schema, stream, check_int(after, "cursor"), check_limit(limit))
+
+
+def _operation_pages(
+    reader: Reader, schema: Schema, stream: str | None, after: int, left: float
+) -> Iterator[list[Committed]]:
+    start = 0 if stream is None else read_epoch(reader, stream).start
+    is_last = False
+    while left and not is_last:
+        try:
+            page = reader.read_operations(stream, max(after, start), int(min(left, PAGE_RECORDS)))
+        except CorruptRecordError as error:
+            if not (error.stream and error.position) or error.position > read_epoch(reader, error.stream).start:
+                raise
+            after = error.position  # it belongs to an earlier epoch
+            continue
+        # Epochs are read after the page, so they account for every payload that the page lacks.
+        found, failure = schema.decode_page(page.operations), None
+        if not found or not _are_current(reader, found):
+            found, failure = _decode_each(reader, schema, page.operations, stream, after)
+        left, after, is_last = left - len(found), page.through, page.is_last
+        if found:
+            yield found
+        if failure is not None:
+            raise failure
+
+
+def _read_epochs(reader: Reader, operations: list[Committed]) -> dict[str, Epoch]:
+    """Return the current epoch of each operation's stream, by stream name, or `{}` if any epoch row is corrupt."""
+    names = set(map(attrgetter("stream"), operations))
+    try:
+        rows = reader.get([EPOCHS + name.encode() for name in names])
+    except CorruptRecordError:
+        return {}
+    return {name: epoch_of(row) if row else FIRST_EPOCH for name, row in zip(names, rows, strict=True)}
+
+
+def _are_current(reader: Reader, operations: list[Committed]) -> bool:
+    """Return whether no operation of a page is affected by a reset or a compaction."""
+    epochs = _read_epochs(reader, operations)
+    if not epochs or any(map(attrgetter("repeated"), operations)):
+        return False
+    bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
+    if max(bounds.values()) < operations[0].position:
+        return True
+    return not [operation for operation in operations if operation.position <= bounds[operation.stream]]
+
+
+def _decode_each(
+    reader: Reader, schema: Schema, operations: list[bytes], stream: str | None, after: int
+) -> tuple[list[Committed], Exception | None]:
+    """Decode operations one by one, skipping old epochs. Return `(decoded, the error that ended decoding or None)`."""
+    envelopes = list(map(decode_envelope, operations))
+    epochs = _read_epochs(reader, envelopes)
+    found: list[Committed] = []
+    try:
+        for envelope in envelopes:
+            current = epochs.get(envelope.stream) or read_epoch(reader, envelope.stream)
+            if envelope.epoch < current.number:
+                continue
+            if envelope.position <= current.last_dropped:
+                raise CompactedCursorError(after, read_floor(reader, stream), stream)
+            if envelope.repeated:
+                if is_erased(reader.read_log(envelope.position - 1, 1)[0].record):
+                    continue
+                return found, CorruptRecordError(envelope.position, "its payload is missing", stream=envelope.stream)
+            found.append(schema.decode_operation(envelope))
+    except (CorruptRecordError, InvalidOperationError) as error:
+        return found, error
+    return found, None
+
+
+def envelopes(reader: Reader, stream: str, after: int, page_size: int = PAGE_RECORDS) -> Iterator[Committed]:
+    """Yield a stream's operations of all epochs after a position, without decoding their payloads."""
+    is_last = False
+    while not is_last:
+        page = reader.read_operations(stream, after, page_size)
+        yield from map(decode_envelope, page.operations)
+        after, is_last = page.through, page.is_last

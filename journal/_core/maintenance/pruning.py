@@ -1,0 +1,125 @@
+"""Removing old effects and steps. Each leaves a tombstone with the digest of its key, so that it never runs again."""
+
+from __future__ import annotations
+
+from functools import partial
+from operator import methodcaller
+from typing import Any, Final
+
+from journal._core.effects import reading as effect_reading
+from journal._core.jobs import reading as job_reading
+from journal._core.requests import Callback, CallbackError, Context, Log, Read, Steps
+from journal._core.validation import check_function, check_time
+from journal._records import (
+    ACCEPTED,
+    CLEARED,
+    PrunedRecord,
+    StepRecord,
+)
+from journal._store import (
+    EFFECTS,
+    PAGE_RECORDS,
+    STEPS,
+    Decision,
+    Reader,
+    Row,
+    SpaceClass,
+    Write,
+    digest,
+    index_keys,
+    prefix_end,
+)
+from journal.errors import CorruptRecordError, JournalFullError
+
+PRUNE_KEYS_MAX: Final = 128
+
+
+PRUNE_EVENTS_MAX: Final = 1_024
+
+
+def prune_effects(ctx: Context, settled_before: Any, keep: Any) -> Steps[int]:
+    """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
+    check_time(settled_before, "settled_before")
+    if keep is not None:
+        check_function(keep, "keep", ("record",), ctx.is_async)
+    yield Write(space_class=SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
+    count = 0
+    for table in (EFFECTS, STEPS):
+        start = table
+        while rows := (yield Read(methodcaller("scan", start, prefix_end(table), PAGE_RECORDS), is_long=True)):
+            start = rows[-1].key + b"\x00"
+            old = []
+            for row in rows:
+                if row.problem is None and row.record.at < settled_before and (yield from _may_prune(row, keep)):
+                    old.append(row)  # noqa: PERF401 - a comprehension cannot yield
+            count += yield from _prune(old, ctx.now())
+    if count:
+        yield Log("info", "effects_pruned", {"count": count, "settled_before": settled_before})
+    return count
+
+
+def _may_prune(row: Row, keep: Any) -> Steps[bool]:
+    if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
+        return True
+    if row.record.phase is not ACCEPTED:
+        return False
+    try:
+        record = effect_reading.checked_record(row)
+    except CorruptRecordError:
+        return False
+    try:
+        return keep is None or not (yield Callback(keep, (record,)))
+    except Exception as error:
+        raise CallbackError(error) from error
+
+
+def _prune(states: list[Row], at: int) -> Steps[int]:
+    """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
+
+    Return the number of results that were removed.
+    """
+    count, size = 0, PRUNE_KEYS_MAX
+    while states:
+        space_class = SpaceClass.CLEANUP if size == 1 else SpaceClass.NEW_WORK
+        try:
+            write = (yield Decision(partial(_decide_prune, states[:size], at, space_class))).write
+        except JournalFullError:
+            if size == 1:
+                raise
+            size //= 2
+        else:
+            count += sum(record.key is not None for _, record in write.rewrites)
+            states, size = states[write.answer :], min(2 * size, PRUNE_KEYS_MAX)
+    return count
+
+
+def _decide_prune(states: list[Row], at: int, space_class: SpaceClass, reader: Reader, _: object) -> Write:
+    """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
+
+    A state is skipped if it has changed, is corrupt, or is needed by an unfinished job.
+    """
+    rows: list[tuple[bytes, None]] = []
+    rewrites: dict[int, PrunedRecord] = {}
+    examined, late_events = 0, effect_reading.read_late_events(reader)
+    for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
+        if len(rewrites) >= PRUNE_EVENTS_MAX:
+            break
+        examined += 1
+        if current is None or current.position != state.position:
+            continue
+        try:
+            if job_reading.is_needed(reader, state.record):
+                continue
+            events = effect_reading.read_events(reader, state)
+        except CorruptRecordError:
+            continue
+        if state.key.startswith(EFFECTS):
+            late = [event for event in late_events if event.record.key == state.record.key]
+            events += late
+            rows += [(event.key, None) for event in late]
+        rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
+        if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
+            guarantee = getattr(state.record, "guarantee", None)
+            rewrites[state.position] = PrunedRecord(state.position, at, digest(state.key), guarantee)
+        rows += [(key, None) for key in index_keys(state.record)]
+    return Write({}, (), rows, space_class, sorted(rewrites.items()), examined)

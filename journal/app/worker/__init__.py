@@ -1,0 +1,1 @@
+"""The worker, which claims jobs and calls their handlers."""
