@@ -16,6 +16,7 @@ import msgspec
 
 FORMAT_VERSION: Final = 3
 
+
 PRECEDING: Final = -1
 """A value of `previous` that refers to the record directly before this one in the same write."""
 

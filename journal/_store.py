@@ -173,6 +173,10 @@ class SpaceClass(IntEnum):
     """The write frees space, or is needed before space can be freed, such as advancing a cursor."""
 
 
+Basis = set[tuple[int, bytes]]
+"""The states of the log that unconfirmed reads saw, each as the head and its digest. See `Store.unconfirmed`."""
+
+
 class Write(msgspec.Struct, gc=False):
     """An atomic change. If all `guards` match, the store applies `rows`, `records` and `rewrites`, in that order.
 
@@ -187,6 +191,8 @@ class Write(msgspec.Struct, gc=False):
         answer: Any value that a `Decision` passes back to its caller.
         incarnation: The ID of the last restore that the caller knew of. If the journal has been marked as restored
             again, a write that opens an intent results in a `Conflict`.
+        basis: The states that the reads behind this write saw. If a crash or a failover has removed one of them from
+            the log, the result is a `Conflict`.
     """
 
     guards: dict[bytes, int] = {}
@@ -196,6 +202,7 @@ class Write(msgspec.Struct, gc=False):
     rewrites: Sequence[tuple[int, LogRecord]] = ()
     answer: Any = None
     incarnation: str = ""
+    basis: Basis | None = None
 
 
 class Decision(msgspec.Struct, frozen=True):
@@ -284,6 +291,12 @@ class Store(Reader, Protocol):
 
     def peek(self, key: bytes) -> Row | None:
         """Return an index row if it is available without waiting. `None` does not prove that it is absent."""
+
+    def unconfirmed(self, basis: Basis) -> Reader:
+        """Return a reader that may see commits before they are durable, which saves a remote store a flush.
+
+        Each read adds the state that it saw to `basis`. Use the results only to choose a write with that basis.
+        """
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         """Apply writes in order, and set the result of each once the commit is durable.

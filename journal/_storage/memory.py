@@ -17,11 +17,13 @@ from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord
 from journal._store import (
     INDEX_TABLES,
     STREAMS,
+    Basis,
     Conflict,
     Decision,
     OperationPage,
     OwnerStatus,
     Pending,
+    Reader,
     Receipt,
     Row,
     Write,
@@ -156,6 +158,9 @@ class MemoryStore:
     def _delete(self, key: bytes) -> None:
         if self._rows.pop(key, None):
             del self._sorted_keys[bisect.bisect_left(self._sorted_keys, key)]
+
+    def unconfirmed(self, basis: Basis) -> Reader:
+        return self
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         return OwnerStatus(os.getpid()) if owner == self.owner else None

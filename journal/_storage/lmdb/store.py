@@ -25,9 +25,11 @@ from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
 from journal._store import (
     RESTORED_KEY,
+    Basis,
     OperationPage,
     OwnerStatus,
     Pending,
+    Reader,
     Row,
     decode_row,
     digest,
@@ -145,6 +147,10 @@ class LmdbStore:
     def last_operation(self, stream: str, through: int) -> int:
         """Return the position of the stream's last operation at or before `through`."""
         return self._read(Snapshot.last_operation, stream, through)
+
+    def unconfirmed(self, basis: Basis) -> Reader:
+        """Return this store, whose readers see only durable commits."""
+        return self
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         """Return the status of an owner, or `None` if it has ended."""

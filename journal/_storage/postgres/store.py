@@ -21,7 +21,7 @@ from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
-from journal._store import OwnerStatus, Pending, prefix_end, read_restored
+from journal._store import Basis, OwnerStatus, Pending, Reader, prefix_end, read_restored
 from journal.errors import JournalError, JournalUnavailableError
 from journal.values import Finding
 
@@ -98,6 +98,9 @@ class PostgresStore(QueryReader):
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         self._writer.commit(self, take(), deadline)
+
+    def unconfirmed(self, basis: Basis) -> Reader:
+        return self
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         with self._read_slot():
