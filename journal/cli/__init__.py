@@ -15,7 +15,7 @@ from journal import _platform
 
 __all__ = ["main"]
 
-_EXTRA = {"typer", "rich", "jinja2"}
+_EXTRA = {"typer", "rich"}
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 128 + signal.SIGINT
 

@@ -22,7 +22,6 @@ from journal.cli.export import export
 from journal.cli.jobs import cancel, deliver, erase, jobs, retire, retry
 from journal.cli.log import log
 from journal.cli.move import move
-from journal.cli.report import report
 from journal.cli.resolve import resolve
 from journal.cli.show import show
 from journal.cli.stats import stats
@@ -120,7 +119,7 @@ _COMMANDS: dict[str, tuple[Callable[..., None], ...]] = {
     "Get started": (demo,),
     "Run": (worker,),
     "Operate": (status, ui, jobs, show, resolve, retry, cancel, deliver, retire),
-    "Inspect": (stats, streams, log, effects, verify, audit, export, report),
+    "Inspect": (stats, streams, log, effects, verify, audit, export),
     "Maintain": (erase, compact, vacuum, backup, restore, move),
 }
 for panel, commands in _COMMANDS.items():

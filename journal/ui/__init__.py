@@ -45,7 +45,7 @@ def create_app(
     if not isinstance(allow_writes, bool):
         raise TypeError(f"allow_writes must be True or False, not {allow_writes!r}")
     try:
-        from journal.ui import security, views  # noqa: PLC0415 - `journal report` uses this package without Starlette
+        from journal.ui import security, views  # noqa: PLC0415 - the extra may be missing
     except ModuleNotFoundError as error:
         error.add_note("In your clone of effect-journal, run: pip install '.[ui]'")
         raise

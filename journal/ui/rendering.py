@@ -1,4 +1,4 @@
-"""The template environment of the UI and of `journal report`.
+"""The template environment of the UI.
 
 Text from the journal is untrusted. Jinja escapes markup, and the `clip` filter escapes control characters and limits
 the length. The style sheet and the script are inlined, and the Content Security Policy allows only their hashes.
@@ -98,6 +98,5 @@ TEMPLATES.filters.update(
     preview=lambda value: list(islice(_leaves(value), _PREVIEW_FIELDS_MAX)),
     relative=_relative,
     second=lambda at: format_time(at).partition(".")[0],
-    source_hash=source_hash,
     time=format_time,
 )

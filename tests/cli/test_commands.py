@@ -240,8 +240,7 @@ def test_control_characters_in_arguments_are_escaped(tmp_path: Path) -> None:
     commands: list[list[object]] = [
         ["backup", path, copy],
         ["restore", copy, tmp_path / f"restored{hostile}"],
-        ["report", path, tmp_path / f"page{hostile}"],
-        ["report", path, path / "page"],
+        ["backup", path, path / "copy"],
         ["audit", path, log],
         ["compact", path, hostile, "--through", 1],
         ["compact", path, f"another{hostile}", "--through", 1],
@@ -254,18 +253,16 @@ def test_control_characters_in_arguments_are_escaped(tmp_path: Path) -> None:
 
     result = [run(*command) for command in commands]
 
-    assert [result.exit_code for result in result] == [0, 0, 0, 2, 1, 0, 2, 2, 2, 2, 2, 2]
+    assert [result.exit_code for result in result] == [0, 0, 2, 1, 0, 2, 2, 2, 2, 2, 2]
     assert [line for result in result for line in result.output.split("\n") if not line.isprintable()] == []
 
 
 @pytest.mark.not_on("darwin", "win32", reason="file names must be Unicode")
 def test_file_names_need_not_be_utf8(path: Path, tmp_path: Path) -> None:
-    page, log = (tmp_path / os.fsdecode(name) for name in (b"page\xff", b"log\xff"))
+    log = tmp_path / os.fsdecode(b"log\xff")
     log.write_text(log_line(path, 99))
 
-    assert run_json("report", path, page)[0]["path"] == str(page)
     assert run_json("audit", path, log)[0]["path"] == str(log)
-    assert run("report", path, page, "--replace").exit_code == 0
 
 
 def test_resolve_requires_the_current_position(path: Path) -> None:

@@ -83,7 +83,6 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
     commands: list[tuple[object, ...]] = [
         *((name, url) for name in plain),
         ("show", url, "charge"),
-        ("report", url, tmp_path / "report.html"),
         ("backup", url, tmp_path / "backup"),
         ("restore", tmp_path / "backup", f"{url}?schema=restored"),
         ("move", url, tmp_path / "moved"),

@@ -16,7 +16,7 @@ from journal.cli.app import app
 from tests.support.cli import fill, json_logger, run_json
 
 
-@pytest.mark.parametrize("missing", ["typer", "rich", "jinja2"])
+@pytest.mark.parametrize("missing", ["typer", "rich"])
 def test_missing_extra_prints_the_install_command(missing: str) -> None:
     blocked = f"import sys; sys.modules[{missing!r}] = None; from journal.cli import main; main()"
 
@@ -211,7 +211,6 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             (0, ["verify", j.path]),
             (0, ["audit", j.path, tmp_path / "log"]),
             (0, ["export", j.path]),
-            (0, ["report", j.path, tmp_path / "page.html"]),
             (0, ["backup", j.path, tmp_path / "backup"]),
             (0, ["restore", tmp_path / "backup", tmp_path / "restored"]),
             (0, ["resolve", j.path, "charge", "--uncertain", "--at", 6, "--reason", "asked by telephone"]),

@@ -122,7 +122,6 @@ def test_bar_is_hidden_for_pipes_and_files(terminal: Terminal, tmp_path: Path) -
         (["export", "PATH"], "exporting"),
         (["backup", "PATH", "NEW"], "copying"),
         (["restore", "PATH", "NEW"], "copying"),
-        (["report", "PATH", "NEW"], "reading"),
     ],
     ids=lambda value: value[0] if isinstance(value, list) else "",
 )

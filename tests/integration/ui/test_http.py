@@ -8,7 +8,7 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import RedirectResponse
 
-from journal import App
+from journal import App, NotPerformed
 from journal.admin import Admin
 from journal.ui import create_app
 from tests.integration.ui.support import LOST, LOST_KEY, PAGES, POISON, mounted
@@ -58,6 +58,22 @@ def test_paging_lists_every_row_once(app: App) -> None:
             second = client.get(first.url.join(html.unescape(link)))
             rows = re.findall(r'<strong><a href="([^"]+)"', first.text + second.text)
             assert (len(rows), len(set(rows)), "Next page" in second.text) == (count, count, False)
+
+
+def test_long_history_shows_the_first_and_latest_events(app: App) -> None:
+    def decline() -> None:
+        raise NotPerformed("declined")
+
+    for _ in range(270):
+        with pytest.raises(NotPerformed):
+            app.journal.run_effect("often", decline)
+    positions = [str(event.position) for event in app.journal.history("often")]
+
+    with mounted(app) as client:
+        page = client.get('effect?key="often"').text
+
+    assert re.findall(r'title="Position (\d+)"', page) == [positions[0], *positions[-499:]]
+    assert "40 events omitted after the first" in page
 
 
 def test_invalid_or_stale_request_changes_nothing(app: App) -> None:
