@@ -34,8 +34,8 @@ from journal._records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.attempts import AsyncSignal
 from journal._runtime.handle import Handle, JournalBase
-from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
+from journal._store import Reader
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
 from journal.values import (
@@ -203,7 +203,7 @@ class AsyncJournal(JournalBase):
 
     async def outbox(self) -> list[OutboxEntry]:
         """Return the enqueued operations that are waiting or were refused. See `Journal.outbox`."""
-        return await self._run(outbox.list_entries())
+        return await self._read(outbox.list_entries, is_long=True)
 
     async def retry_refused(self, entry_id: int) -> bool:
         """Let the next `drain` try a refused outbox entry again. See `Journal.retry_refused`."""
@@ -216,11 +216,12 @@ class AsyncJournal(JournalBase):
     def read(self, stream: str | None = None, *, after: int = 0, limit: int | None = None) -> AsyncIterator[Committed]:
         """Yield the operations after a position, in log order. See `Journal.read`."""
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, log_reading.check_readable(stream, after))
+        return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[LogEntry]:
         """Yield the log records of any kind after a position. See `Journal.log`."""
-        return self._iterate(entries.log_pages(self._store, after, limit), log_reading.check_position(after))
+        pages = entries.log_pages(self._store, after, limit)
+        return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     async def load(self, stream: str) -> Loaded[Any]:
         """Return a copy of a stream's current state. See `Journal.load`."""
@@ -228,15 +229,15 @@ class AsyncJournal(JournalBase):
 
     async def streams(self) -> list[str]:
         """Return the sorted names of all streams. See `Journal.streams`."""
-        return await self._run(log_reading.streams())
+        return await self._read(log_reading.streams)
 
     async def sequence(self, stream: str) -> int:
         """Return the sequence number of a stream's last operation. See `Journal.sequence`."""
-        return await self._run(log_reading.sequence(stream))
+        return await self._read(log_reading.sequence, stream)
 
     async def head(self) -> Cursor:
         """Return the last position of the log. See `Journal.head`."""
-        return Cursor(await self._run(log_reading.head()))
+        return await self._read(log_reading.head)
 
     async def wait(self, after: int, timeout: float | None = None) -> Cursor:  # noqa: ASYNC109 - part of the API
         """Wait for a commit after position `after`, and return the log's last position. See `Journal.wait`."""
@@ -397,11 +398,11 @@ class AsyncJournal(JournalBase):
 
     async def record(self, key: Key) -> EffectRecord | None:
         """Return an effect's current state, or `None` if it has no record. See `Journal.record`."""
-        return await self._run(effect_reading.record(key))
+        return await self._read(effect_reading.record, key)
 
     async def history(self, key: Key) -> list[EffectEvent]:
         """Return all events of an effect, in order. See `Journal.history`."""
-        return await self._run(effect_reading.history(key))
+        return await self._read(effect_reading.history, key, is_long=True)
 
     async def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
         """Return the effects that failed or have an intent without an outcome. See `Journal.unfinished`."""
@@ -466,11 +467,11 @@ class AsyncJournal(JournalBase):
 
     async def cursor(self, name: str) -> Cursor:
         """Return the cursor saved under a name, or 0 if there is none. See `Journal.cursor`."""
-        return await self._run(cursors.cursor(name))
+        return await self._read(cursors.read_cursor, name)
 
     async def cursors(self) -> list[SavedCursor]:
         """Return all saved cursors, sorted by name. See `Journal.cursors`."""
-        return await self._run(cursors.cursors())
+        return await self._read(cursors.read_cursors)
 
     async def delete_cursor(self, name: str) -> None:
         """Delete a saved cursor, so that it no longer blocks `compact`. See `Journal.delete_cursor`."""
@@ -495,7 +496,7 @@ class AsyncJournal(JournalBase):
 
     async def floor(self, stream: str | None = None) -> Cursor:
         """Return the position through which a stream is compacted. See `Journal.floor`."""
-        return await self._run(log_reading.floor(stream))
+        return await self._read(log_reading.floor, stream)
 
     async def reset(self, stream: str) -> int:
         """Empty a stream, and return its new epoch (generation number). See `Journal.reset`."""
@@ -503,7 +504,7 @@ class AsyncJournal(JournalBase):
 
     async def epoch(self, stream: str) -> int:
         """Return a stream's epoch, which is 1 plus the number of resets. See `Journal.epoch`."""
-        return await self._run(log_reading.epoch(stream))
+        return await self._read(log_reading.epoch, stream)
 
     async def stats(self) -> Stats:
         """Return record counts and sizes. See `Journal.stats`."""
@@ -547,19 +548,26 @@ class AsyncJournal(JournalBase):
         self._handle.check()
         return self._runtime.driver().run_detached(steps)
 
+    async def _read(self, function: Callable[..., T], *arguments: Any, is_long: bool = False) -> T:
+        running_loop()
+        read = partial(self._handle.read, lambda reader: function(reader, *arguments))
+        if is_long or self._store.is_remote:
+            return await self._in_thread(read)
+        return read()
+
     def _in_thread(self, function: Callable[[], T]) -> Coroutine[Any, Any, T]:
         self._handle.check()
         return self._handle.pool.run(function)
 
-    def _iterate(self, pages: Iterator[list[T]], check: Steps[Any] | None = None) -> AsyncIterator[T]:
+    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] | None = None) -> AsyncIterator[T]:
         self._handle.check()
         if check is not None and not self._store.is_remote:
-            SyncDriver(self._handle).run(check)
+            self._handle.read(check)
             check = None
 
         async def items() -> AsyncIterator[T]:
             if check is not None:
-                await self._run(check)
+                await self._read(check)
             while page := await self._in_thread(partial(self._handle.read, lambda _: next(pages, None))):
                 for item in page:
                     yield item

@@ -29,6 +29,7 @@ from journal._records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.sync_driver import SyncDriver
+from journal._store import Reader
 from journal.errors import Key, NotPerformed
 from journal.values import (
     Accepted,
@@ -219,7 +220,7 @@ class Journal(JournalBase):
 
     def outbox(self) -> list[OutboxEntry]:
         """Return the outbox entries (see `enqueue`) that wait to be appended or were refused, sorted by ID."""
-        return self._run(outbox.list_entries())
+        return self._read(outbox.list_entries)
 
     def retry_refused(self, entry_id: int) -> bool:
         """Let the next `drain` try a refused outbox entry again. Return `False` if no refused entry has this ID."""
@@ -241,7 +242,7 @@ class Journal(JournalBase):
             CorruptRecordError: The next operation is corrupt.
         """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, log_reading.check_readable(stream, after))
+        return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[LogEntry]:
         """Yield up to `limit` records of any kind after a position, corrupt ones included. Values are plain JSON.
@@ -249,7 +250,8 @@ class Journal(JournalBase):
         Raises:
             InvalidCursorError: `after` is outside the log.
         """
-        return self._iterate(entries.log_pages(self._store, after, limit), log_reading.check_position(after))
+        pages = entries.log_pages(self._store, after, limit)
+        return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     def load(self, stream: str) -> Loaded[Any]:
         """Return a copy of the stream's state as of its last operation.
@@ -265,15 +267,15 @@ class Journal(JournalBase):
 
     def streams(self) -> list[str]:
         """Return the sorted names of all streams, including those that are empty after a reset."""
-        return self._run(log_reading.streams())
+        return self._read(log_reading.streams)
 
     def sequence(self, stream: str) -> int:
         """Return the sequence number of the stream's last operation, or 0 for an unknown or newly reset stream."""
-        return self._run(log_reading.sequence(stream))
+        return self._read(log_reading.sequence, stream)
 
     def head(self) -> Cursor:
         """Return the last position of the log, or 0 if it is empty."""
-        return Cursor(self._run(log_reading.head()))
+        return self._read(log_reading.head)
 
     def wait(self, after: int, timeout: float | None = None) -> Cursor:
         """Wait until any process commits a record after position `after`, then return the log's last position.
@@ -466,11 +468,11 @@ class Journal(JournalBase):
 
         Raise `EffectPrunedError` if the effect was pruned.
         """
-        return self._run(effect_reading.record(key))
+        return self._read(effect_reading.record, key)
 
     def history(self, key: Key) -> list[EffectEvent]:
         """Return all events of an effect, in order. A pruned key raises `EffectPrunedError`."""
-        return self._run(effect_reading.history(key))
+        return self._read(effect_reading.history, key)
 
     def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
         """Return the effects that failed or have an intent without an outcome, sorted by key.
@@ -614,11 +616,11 @@ class Journal(JournalBase):
 
     def cursor(self, name: str) -> Cursor:
         """Return a saved cursor, or 0 if there is none with this name."""
-        return self._run(cursors.cursor(name))
+        return self._read(cursors.read_cursor, name)
 
     def cursors(self) -> list[SavedCursor]:
         """Return all saved cursors, sorted by name."""
-        return self._run(cursors.cursors())
+        return self._read(cursors.read_cursors)
 
     def delete_cursor(self, name: str) -> None:
         """Delete a saved cursor, so that it no longer blocks `compact`. An unknown name is ignored."""
@@ -661,7 +663,7 @@ class Journal(JournalBase):
 
         Without `stream`, return the highest such position among all streams.
         """
-        return self._run(log_reading.floor(stream))
+        return self._read(log_reading.floor, stream)
 
     def reset(self, stream: str) -> int:
         """Empty a stream, and return its new epoch (generation number). An unknown stream stays in epoch 1.
@@ -676,7 +678,7 @@ class Journal(JournalBase):
 
     def epoch(self, stream: str) -> int:
         """Return the stream's epoch, a number that starts at 1 and increases by 1 with each `reset`."""
-        return self._run(log_reading.epoch(stream))
+        return self._read(log_reading.epoch, stream)
 
     def stats(self) -> Stats:
         """Return counts and sizes. This scans the indexes."""
@@ -761,11 +763,15 @@ class Journal(JournalBase):
         self._handle.check()
         return SyncDriver(self._handle).run(steps)
 
-    def _iterate(self, pages: Iterator[list[T]], check: Steps[Any] | None = None) -> Iterator[T]:
+    def _read(self, function: Callable[..., T], *arguments: Any) -> T:
+        self._check_caller()
+        return self._handle.read(lambda reader: function(reader, *arguments))
+
+    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] | None = None) -> Iterator[T]:
         self._check_caller()
         self._handle.check()
         if check is not None:
-            self._run(check)
+            self._handle.read(check)
         return chain.from_iterable(iter(partial(self._next_page, pages), None))
 
     def _next_page(self, pages: Iterator[list[T]]) -> list[T] | None:

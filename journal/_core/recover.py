@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
+import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -14,8 +16,8 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
-from journal._core.requests import Callback, CallbackError, CallEach, Context, Join, Log, Progress, Read, Spawn, Steps
-from journal._core.validation import check_function, check_int, check_stream
+from journal._core.requests import Callback, CallbackError, Context, Join, Log, Read, Spawn, Steps
+from journal._core.validation import check_function, check_int, check_stream, is_coroutine_function
 from journal._records import ACCEPTED, AT_MOST_ONCE, FAILED, IDEMPOTENT, INTENT, UNCERTAIN
 from journal._store import PASSED, Decision, Reader, Row, SpaceClass, Write, pack_u64, scan_all, shorten
 from journal.errors import (
@@ -28,9 +30,12 @@ from journal.errors import (
     JournalUnavailableError,
     Key,
 )
-from journal.values import Committed
+from journal.values import Committed, Cursor
 from recovery import Intent, Settled
 from recovery.walker import ANSWERS, Operation, PlannedEffect, Status, Walker
+
+_PROGRESS_SECONDS: Final = 0.1
+"""The shortest time between two calls of `progress`."""
 
 _STOP_REASONS: Final[dict[type, str]] = {
     EffectFailedError: "failed",
@@ -89,13 +94,14 @@ class _Recovery(Walker):
         self._pages = pages
         self._stream = stream
         self._head = 0
+        self._reported_at = -math.inf
         self._finds_orphans = finds_orphans
         self._read_error: Exception | None = None
         self._unfinished: dict[Any, list[bytes]] | None = None
         self._passed: set[bytes] = set()
 
     def begin(self) -> Steps[None]:
-        self._head = yield from reading.check_readable(self._stream, self.window.cursor)
+        self._head = yield Read(partial(reading.check_readable, stream=self._stream, cursor=self.window.cursor))
 
     def finish(self, settled: Settled) -> Steps[None]:
         fields = {"cursor": int(settled), **vars(settled)}
@@ -237,16 +243,41 @@ class _Recovery(Walker):
         return (yield Callback(function, arguments))
 
     def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> Steps[None]:
-        yield CallEach(function, items, results)
+        is_async = self._ctx.is_async
+        is_plain = not is_coroutine_function(function)
+        while len(results) < len(items):
+            if is_plain:
+                result = yield Callback(_call_until_awaitable, (function, items, results, is_async))
+            else:
+                result = yield Callback(function, (items[len(results)],))
+            results.append(result)
 
     def report(self, progress: Callable[..., Any], *, is_last: bool) -> Steps[None]:
-        yield Progress(progress, self.window.cursor, is_last)
+        now = self._ctx.monotonic()
+        if is_last or now - self._reported_at >= _PROGRESS_SECONDS:
+            self._reported_at = now
+            cursor = Cursor(self.window.cursor)
+            head = yield Read(reading.head)
+            yield Callback(progress, (cursor, head))
 
     def spawn(self, steps: Steps[None], operation: Operation) -> Steps[None]:
         yield Spawn(steps, operation)
 
     def join(self) -> Steps[Any]:
         return (yield Join())
+
+
+def _call_until_awaitable(function: Callable[[Any], Any], items: list[Any], results: list[Any], is_async: bool) -> Any:
+    """Append `function(item)` to `results` for the remaining items, so that they share one switch to a thread.
+
+    The last result, or the first awaitable one, is returned instead, for the driver to await.
+    """
+    for item in items[len(results) : -1]:
+        result = function(item)
+        if is_async and inspect.isawaitable(result):
+            return result
+        results.append(result)
+    return function(items[-1])
 
 
 def _passed_key(position: int, encoded_key: bytes) -> bytes:

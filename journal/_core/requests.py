@@ -9,7 +9,7 @@ Besides the requests below, a generator yields a `Write` or a `Decision` to comm
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -31,6 +31,7 @@ class Context(msgspec.Struct, kw_only=True):
     Attributes:
         store: For its attributes only. Reads and writes go through the driver.
         now: Returns the time in nanoseconds since the epoch.
+        monotonic: Returns the seconds of a clock that never moves back, and that `clock=` does not replace.
         is_async: Whether callbacks may be coroutine functions.
         drains_outbox: Whether the handle is writable and its outbox can have entries.
         unrecorded: By encoded key, the `RELEASED` events whose commit failed. This handle acts as if they were stored.
@@ -42,6 +43,7 @@ class Context(msgspec.Struct, kw_only=True):
     store: Store
     codec: Codec
     now: Callable[[], int]
+    monotonic: Callable[[], float]
     redact: Callable[[str], str] | None = None
     grace: float = 0
     run_timeout: float | None = None
@@ -79,22 +81,6 @@ class Callback(msgspec.Struct, frozen=True):
 
     function: Callable[..., Any]
     arguments: tuple[Any, ...]
-
-
-class CallEach(msgspec.Struct, frozen=True):
-    """Append `function(item)` to `results` for each item. If `function` raises, the earlier results are kept."""
-
-    function: Callable[[Any], Any]
-    items: Sequence[Any]
-    results: list[Any]
-
-
-class Progress(msgspec.Struct, frozen=True):
-    """Report `cursor` to a `progress` callback. The driver limits the rate of reports, unless `is_last` is set."""
-
-    function: Callable[..., Any]
-    cursor: int
-    is_last: bool
 
 
 class Acquire(msgspec.Struct, frozen=True, gc=False):

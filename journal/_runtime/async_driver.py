@@ -26,7 +26,6 @@ from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import POLL_SECONDS, LoopWakeup, ThreadCall, call_on_loop, discard_result
 from journal._store import Decision, Pending, Receipt, Write
 from journal.errors import JournalClosedError, JournalError
-from journal.values import Cursor
 
 T = TypeVar("T")
 
@@ -264,25 +263,13 @@ class AsyncDriver(Driver, kw_only=True):
         raise asyncio.CancelledError
 
     async def _perform(self, request: Any) -> Any:
-        in_thread = self.handle.pool.run
         match request:
             case requests.Read():
                 return await self._read(request)
             case requests.Callback():
-                return await self._call(None, partial(request.function, *request.arguments), in_thread)
-            case requests.CallEach():
-                is_plain = not is_coroutine_function(request.function)
-                while (index := len(request.results)) < len(request.items):
-                    call = (
-                        partial(_call_plain, request) if is_plain else partial(request.function, request.items[index])
-                    )
-                    request.results.append(await self._call(None, call, in_thread))
+                return await self._call(None, partial(request.function, *request.arguments), self.handle.pool.run)
             case requests.Pause():
                 await asyncio.sleep(self.pause_seconds(request))
-            case requests.Progress():
-                if self.is_progress_due(request):
-                    head = await self._read(requests.Read(lambda store: store.head()))
-                    await self._call(None, partial(request.function, Cursor(request.cursor), Cursor(head)), in_thread)
             case requests.Spawn():
                 child = AsyncDriver(self.handle, commits=self.commits, tasks=self.tasks)
                 child._detach(request.steps)
@@ -396,18 +383,6 @@ class AsyncDriver(Driver, kw_only=True):
 
     def _is_lost(self) -> bool:
         return self.commits.loop.is_closed() and (self.thread_call is None or self.thread_call.is_done)
-
-
-def _call_plain(request: requests.CallEach) -> Any:
-    """Process the remaining items of `request` in this thread, until a result is awaitable or is the last.
-
-    Return that result, for the caller to await and append. Earlier results are appended to `request.results`.
-    """
-    while True:
-        result = request.function(request.items[len(request.results)])
-        if len(request.results) + 1 == len(request.items) or inspect.isawaitable(result):
-            return result
-        request.results.append(result)
 
 
 def _is_cancelling(loop: asyncio.AbstractEventLoop) -> bool:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from journal._core.requests import Acquire, DeadlineError, Log, Pause, Progress
+from journal._core.requests import Acquire, DeadlineError, Log, Pause
 from journal._records import EffectEntry
 from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle
@@ -20,7 +19,6 @@ from journal._runtime.singleflight import CallScope, InFlightCall, current_scope
 
 _FIRST_PAUSE_SECONDS: Final = 0.0002
 """About the duration of a commit on a fast disk."""
-_PROGRESS_SECONDS: Final = 0.1
 
 
 class Driver(msgspec.Struct, eq=False):
@@ -35,7 +33,6 @@ class Driver(msgspec.Struct, eq=False):
     leases: tuple[InFlightCall, ...] = ()
     elapsed: float | None = None
     pause: tuple[Pause, float] | None = None
-    reported_at: float = -math.inf
 
     def acquire(self, request: Acquire, is_lost: Callable[[], bool] | None) -> InFlightCall:
         """Try to lock a key, and return the lock's holder. On success, the holder is `self.leases[-1]`."""
@@ -76,14 +73,6 @@ class Driver(msgspec.Struct, eq=False):
             raise DeadlineError
         return min(max(waited, _FIRST_PAUSE_SECONDS), request.interval_seconds, seconds - waited)
 
-    def is_progress_due(self, request: Progress) -> bool:
-        """Return whether to call a progress callback now."""
-        now = time.monotonic()
-        if not request.is_last and now - self.reported_at < _PROGRESS_SECONDS:
-            return False
-        self.reported_at = now
-        return True
-
 
 def reconcile_timed_out(seconds: float) -> DeadlineError:
     """Return the error for a `reconcile` that missed its deadline."""
@@ -100,9 +89,3 @@ def rejecting_late_answer(signal: Signal, seconds: float) -> Iterator[None]:
             raise
     if signal.cancelled:
         raise reconcile_timed_out(seconds)
-
-
-def call_each(function: Callable[[Any], Any], items: Any, results: list[Any]) -> None:
-    """Append `function(item)` to `results` for each item. Unlike `map`, this does not swallow a `StopIteration`."""
-    for item in items:
-        results.append(function(item))  # noqa: PERF401 - see the docstring

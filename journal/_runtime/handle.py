@@ -141,7 +141,15 @@ class Handle:
                 wait_timeout=wait_timeout,
                 clock=now,
             )
-        self.ctx = Context(store=self.store, codec=codec, now=now, redact=redact, grace=grace, run_timeout=run_timeout)
+        self.ctx = Context(
+            store=self.store,
+            codec=codec,
+            now=now,
+            monotonic=time.monotonic,
+            redact=redact,
+            grace=grace,
+            run_timeout=run_timeout,
+        )
         if not readonly:  # A local journal has entries only if it was copied from PostgreSQL.
             with contextlib.suppress(CorruptRecordError):
                 self.ctx.drains_outbox = self.store.is_remote or bool(self.store.scan(OUTBOX, REFUSED + b"\xff", 1))

@@ -13,12 +13,11 @@ from journal._core import requests
 from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, Steps
 from journal._records import EffectEntry
 from journal._runtime.attempts import Signal
-from journal._runtime.driver import Driver, call_each, reconcile_timed_out, rejecting_late_answer
+from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import POLL_SECONDS, ThreadCall, Wakeup
 from journal._store import Decision, Pending, Receipt, Write
 from journal.errors import EffectInFlightError
-from journal.values import Cursor
 
 T = TypeVar("T")
 
@@ -100,15 +99,10 @@ class SyncDriver(Driver):
                 self.log(request)
             case requests.Callback():
                 return self._call(None, request.function, *request.arguments)
-            case requests.CallEach():
-                self._call(None, call_each, request.function, request.items, request.results)
             case requests.Reconcile():
                 return self._reconcile(request)
             case requests.Pause():
                 time.sleep(self.pause_seconds(request))
-            case requests.Progress():
-                if self.is_progress_due(request):
-                    self._call(None, request.function, Cursor(request.cursor), Cursor(handle.store.head()))
             case requests.Spawn():
                 self.wakeup = self.wakeup or Wakeup()
                 call = ThreadCall(partial(SyncDriver(handle).run, request.steps), self.wakeup.set)

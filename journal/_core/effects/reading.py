@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from functools import partial
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._core.effects.ledger import event_of, phase_prefix, read_state, record_of
-from journal._core.requests import Read, Steps
 from journal._core.validation import check_limit
 from journal._records import (
     FAILED,
@@ -38,9 +36,8 @@ from journal._store import (
 from journal.errors import CorruptRecordError
 from journal.values import EffectEvent, EffectRecord
 
+# `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
 _UNFINISHED_TABLES: Final = (OPEN, phase_prefix(FAILED), OPEN)
-
-
 _TABLES_BY_PHASE: Final = {
     None: (OPEN, EFFECTS, OPEN),
     "intent": (OPEN,),
@@ -50,27 +47,26 @@ _TABLES_BY_PHASE: Final = {
 }
 
 
-def record(key: Any) -> Steps[EffectRecord | None]:
+def record(reader: Reader, key: Any) -> EffectRecord | None:
     """Return an effect's record, or `None` if the key is new."""
-    return record_of((yield Read(partial(read_state, encoded_key=encode_key(key)))))
+    return record_of(read_state(reader, encode_key(key)))
 
 
-def history(key: Any) -> Steps[list[EffectEvent]]:
+def history(reader: Reader, key: Any) -> list[EffectEvent]:
     """Return an effect's events, oldest first."""
     encoded_key = encode_key(key)
-
-    def read(reader: Reader) -> list[Row]:
-        while (state := read_state(reader, encoded_key)) is not None:
-            try:
-                return read_events(reader, state)
-            except CorruptRecordError:
-                if state == read_state(reader, encoded_key):  # otherwise it may have been pruned concurrently
-                    raise
-        return []
-
-    rows = yield Read(read, is_long=True)
-    rows += yield Read(lambda reader: read_late_events(reader, encoded_key))
+    rows = _read_current_events(reader, encoded_key) + read_late_events(reader, encoded_key)
     return [event_of(row) for row in sorted(rows, key=attrgetter("position"))]
+
+
+def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row]:
+    while (state := read_state(reader, encoded_key)) is not None:
+        try:
+            return read_events(reader, state)
+        except CorruptRecordError:
+            if state == read_state(reader, encoded_key):  # otherwise it may have been pruned concurrently
+                raise
+    return []
 
 
 def read_late_events(reader: Reader, encoded_key: bytes | None = None) -> list[Row]:

@@ -6,7 +6,7 @@ from typing import Any
 
 from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
-from journal._core.requests import Context, Read, Steps
+from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_stream
 from journal._limits import STREAM_BYTES_MAX
 from journal._records import CursorRow
@@ -37,16 +37,10 @@ def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None
     yield Decision(decide)
 
 
-def cursor(name: Any) -> Steps[Cursor]:
-    """Return a saved cursor, or 0."""
-    key = cursor_key(name)
-    (row,) = yield Read(lambda reader: reader.get([key]))
+def read_cursor(reader: Reader, name: Any) -> Cursor:
+    """Read a saved cursor, or 0."""
+    (row,) = reader.get([cursor_key(name)])
     return Cursor(0 if row is None else decode_row(row, CursorRow).cursor)
-
-
-def cursors() -> Steps[list[SavedCursor]]:
-    """Return all saved cursors, sorted by name."""
-    return list((yield Read(read_cursors)))
 
 
 def delete_cursor(name: Any) -> Steps[None]:

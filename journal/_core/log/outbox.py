@@ -155,9 +155,9 @@ def drain_entry(ctx: Context, hooks: Hooks, entry_id: int) -> Steps[None]:
         raise OperationRefusedError(entry.stream, entry.op_id, entry.actor, f"outbox entry {entry_id}: {entry.reason}")
 
 
-def list_entries() -> Steps[list[OutboxEntry]]:
+def list_entries(reader: Reader) -> list[OutboxEntry]:
     """Return the waiting and refused entries in ID order. See `Journal.outbox`."""
-    rows = yield Read(lambda reader: [*scan_all(reader, OUTBOX), *scan_all(reader, REFUSED)], is_long=True)
+    rows = [*scan_all(reader, OUTBOX), *scan_all(reader, REFUSED)]
     found = {int.from_bytes(row.key[1:]): decode_row(row, OutboxRow) for row in rows}
     return [
         OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, decode_json(row.payload), row.reason)

@@ -46,21 +46,19 @@ from journal.values import Committed, Cursor
 WAIT_INTERVAL_SECONDS: Final = 0.1
 """The longest pause between polls. Many callers may wait for hours."""
 
-# `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
 
-
-def head() -> Steps[int]:
+def head(reader: Reader) -> Cursor:
     """Return the last position of the log."""
-    return int((yield Read(lambda reader: reader.head())))
+    return Cursor(reader.head())
 
 
 def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
     """Return the head once it is past `after`, or when the timeout expires."""
     if timeout not in (None, math.inf):
         check_seconds(timeout, "timeout", allow_zero=True)
-    position = yield from check_position(after)
+    position = yield Read(partial(check_position, cursor=after))
     if position > after and (yield from outbox.drain(ctx, hooks, 0)):  # A busy log must not starve the outbox.
-        position = yield from head()
+        position = yield Read(head)
     pause = Pause(math.inf if timeout is None else timeout, WAIT_INTERVAL_SECONDS)
     polling = ctx.polling if ctx.store.is_remote else {}
     try:
@@ -70,16 +68,16 @@ def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
                 if not (is_poller and (yield from outbox.drain(ctx, hooks, 0))):
                     yield pause
                 if is_poller or polling.get("head", 0) > after:
-                    position = polling["head"] = yield from head()
+                    position = polling["head"] = yield Read(head)
     finally:
         if polling.get("poller") is pause:
             del polling["poller"]
     return Cursor(position)
 
 
-def streams() -> Steps[list[str]]:
+def streams(reader: Reader) -> list[str]:
     """Return the sorted names of all streams."""
-    return list((yield Read(lambda reader: [_stream_name(reader, row) for row in scan_all(reader, STREAMS)])))
+    return [_stream_name(reader, row) for row in scan_all(reader, STREAMS)]
 
 
 def _stream_name(reader: Reader, row: Row) -> str:
@@ -91,29 +89,32 @@ def _stream_name(reader: Reader, row: Row) -> str:
     return name
 
 
-def sequence(stream: Any) -> Steps[int]:
+def sequence(reader: Reader, stream: Any) -> int:
     """Return a stream's last sequence, or 0."""
-    return int((yield Read(partial(read_stream, stream=check_stream(stream))))[1])
+    _, last = read_stream(reader, check_stream(stream))
+    return last
 
 
-def epoch(stream: Any) -> Steps[int]:
+def epoch(reader: Reader, stream: Any) -> int:
     """Return the number of a stream's current epoch."""
-    return int((yield Read(partial(read_epoch, stream=check_stream(stream)))).number)
+    return read_epoch(reader, check_stream(stream)).number
 
 
-def floor(stream: Any) -> Steps[Cursor]:
+def floor(reader: Reader, stream: Any) -> Cursor:
     """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
-    return Cursor((yield Read(partial(read_floor, stream=None if stream is None else check_stream(stream)))))
+    if stream is not None:
+        stream = check_stream(stream)
+    return Cursor(read_floor(reader, stream))
 
 
-def check_readable(stream: str | None, cursor: Any) -> Steps[int]:
+def check_readable(reader: Reader, stream: str | None, cursor: Any) -> int:
     """Check that the operations after a cursor can be read, and return the head."""
-    return int((yield Read(partial(check_cursor, stream=stream, cursor=check_int(cursor, "cursor")))))
+    return check_cursor(reader, stream, check_int(cursor, "cursor"))
 
 
-def check_position(cursor: Any) -> Steps[int]:
+def check_position(reader: Reader, cursor: Any) -> int:
     """Check that a cursor is within the log, and return the head."""
-    return int((yield Read(partial(check_in_log, cursor=check_int(cursor, "cursor")))))
+    return check_in_log(reader, check_int(cursor, "cursor"))
 
 
 def operation_pages(reader: Reader, schema: Schema, stream: Any, after: Any, limit: Any) -> Iterator[list[Committed]]:

@@ -18,7 +18,6 @@ from journal._codec.keys import decode_key, encode_key
 from journal._core.effects.ledger import is_permanent, scan_phases
 from journal._core.effects.reading import effect_key_of
 from journal._core.jobs import reading as job_reading
-from journal._core.log import reading as log_reading
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
 from journal._core.log.schemas import Schema, decode_envelope
@@ -82,7 +81,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
             state = yield from Projector(hooks, stream).catch_up()
     yield Decision(partial(compaction.decide, ctx.now(), state))
     yield from _drop_payloads(hooks.schema, stream)
-    return (yield from log_reading.floor(stream))
+    return Cursor((yield Read(partial(read_floor, stream=stream))))
 
 
 class _Compaction(msgspec.Struct, frozen=True):

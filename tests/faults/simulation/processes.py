@@ -16,6 +16,7 @@ import pytest
 from greenlet import getcurrent
 
 import journal
+from journal._core import recover
 from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool
@@ -226,7 +227,7 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
         patch.setattr(worker, "os", SimpleNamespace(getpid=os.getpid, urandom=sim.random.randbytes))
         patch.setattr(worker.Worker, "__hash__", lambda self: int.from_bytes(self._row_key))  # Workers are in a set.
         patch.setattr(session.Session, "background_loop", lambda _: sim.loop)
-        patch.setattr(driver, "_PROGRESS_SECONDS", 0)
+        patch.setattr(recover, "_PROGRESS_SECONDS", 0)
         patch.setattr(driver.Driver, "acquire", acquire)
         patch.setattr(driver.Driver, "pause_seconds", pause_seconds)
         patch.setattr(Window, "halt", halt)
