@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
-import time
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -14,10 +14,10 @@ from collections.abc import (
     Generator,
     Iterable,
     Iterator,
-    Mapping,
 )
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, overload
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, Self, TypeVar, cast, overload
 from uuid import UUID
 
 import msgspec
@@ -26,10 +26,9 @@ from journal._core import recover
 from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
-from journal._core.log.hooks import Reducer
 from journal._core.maintenance import compaction, entries, pruning, resolution
 from journal._core.requests import Steps
-from journal._limits import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
+from journal._limits import RECONCILE_TIMEOUT_SECONDS
 from journal._records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.attempts import AsyncSignal
@@ -37,7 +36,7 @@ from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal._store import Reader
 from journal.errors import Key, NotPerformed
-from journal.sync import Journal
+from journal.sync import Journal, open as open_sync
 from journal.values import (
     Accepted,
     AlreadyCommitted,
@@ -56,36 +55,30 @@ from journal.values import (
 )
 from recovery import Intent, Settled
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def open_async(
-    path: str | os.PathLike[str],
-    *,
-    operation: Any = Any,
-    state: Reducer | None = None,
-    validate: Callable[[Any, Any], Any] | None = None,
-    authorize: Callable[[str, Any, Any], bool | str] | None = None,
-    upcast: Mapping[str | int, Callable[[Any], Any]] | None = None,
-    readonly: bool = False,
-    create: bool = True,
-    map_size: int = MAP_BYTES_DEFAULT,
-    max_size: int | None = None,
-    wait_timeout: float = WAIT_TIMEOUT_SECONDS,
-    clock: Callable[[], int] = time.time_ns,
-    logger: Any = None,
-    grace: float = 0,
-    run_timeout: float | None = None,
-    inline_reconcile: bool = False,
-    enc_hook: Callable[[Any], Any] | None = None,
-    dec_hook: Callable[[Any, Any], Any] | None = None,
-    redact: Callable[[str], str] | None = None,
-    schema: str | None = None,
-    failover: str | None = None,
-    connect: Callable[[], Any] | None = None,
-) -> Opening:
-    """Open a journal for asyncio. Await the result, or use it in `async with`. See `journal.open`."""
-    return Opening(partial(Handle, **locals()))
+def _with_parameters_of(source: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
+    """Give a function the parameters of `source`, for type checkers and for `inspect.signature`."""
+
+    def decorate(function: Any) -> Callable[P, T]:
+        parameters = list(inspect.signature(source).parameters.values())
+        function.__signature__ = inspect.signature(function).replace(parameters=parameters)
+        return cast("Callable[P, T]", function)
+
+    return decorate
+
+
+@_with_parameters_of(open_sync)
+def open_async(path: str | os.PathLike[str], **options: Any) -> Opening:
+    """Open a journal for asyncio. Await the result, or use it in `async with`.
+
+    The parameters and errors are those of `journal.open`.
+    """
+    arguments = inspect.signature(open_async).bind(path, **options)
+    arguments.apply_defaults()
+    return Opening(partial(Handle, SimpleNamespace(**arguments.arguments)))
 
 
 class Opening:

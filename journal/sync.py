@@ -13,6 +13,7 @@ from collections.abc import (
 )
 from functools import partial
 from itertools import chain
+from types import SimpleNamespace
 from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
@@ -127,7 +128,7 @@ def open(  # noqa: A001 - used as journal.open
         UnsupportedFormatError: The directory holds other files, another format or a corrupt data file.
         UnsupportedFilesystemError: The directory is on a network file system.
     """
-    return Journal(Handle(**locals()))
+    return Journal(Handle(SimpleNamespace(**locals())))
 
 
 class Journal(JournalBase):

@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol, TypeVar
 
 from journal._codec.keys import encode_key
@@ -66,78 +67,52 @@ class _Backend(Store, Maintenance, Protocol):
 
 
 class Handle:
-    """The object behind a `Journal` or `AsyncJournal`. `journal.open` documents its parameters."""
+    """The object behind a `Journal` or `AsyncJournal`. `options` has the arguments of `journal.open`, not yet checked."""
 
-    def __init__(
-        self,
-        path: str | os.PathLike[str],
-        *,
-        readonly: bool,
-        create: bool,
-        map_size: int,
-        max_size: int | None,
-        wait_timeout: float,
-        clock: Callable[[], int],
-        logger: Any,
-        grace: float,
-        run_timeout: float | None,
-        inline_reconcile: bool,
-        enc_hook: Callable[[Any], Any] | None,
-        dec_hook: Callable[[Any, Any], Any] | None,
-        redact: Callable[[str], str] | None,
-        schema: str | None,
-        failover: str | None,
-        connect: Callable[[], Any] | None,
-        **hook_options: Any,
-    ) -> None:
-        for name, flag in (("readonly", readonly), ("create", create), ("inline_reconcile", inline_reconcile)):
-            check_bool(flag, name)
-        for name, size in (("map_size", map_size), ("max_size", map_size if max_size is None else max_size)):
-            if not MAP_BYTES_MIN <= check_int(size, name) <= MAP_BYTES_MAX:
-                raise ValueError(f"{name} must be from {MAP_BYTES_MIN} to {MAP_BYTES_MAX} bytes, not {size}")
-        check_seconds(wait_timeout, "wait_timeout", allow_zero=True)
-        check_seconds(grace, "grace", allow_zero=True)
-        if run_timeout is not None:
-            check_seconds(run_timeout, "run_timeout")
-        for function, name, arguments in (
-            (enc_hook, "enc_hook", ("value",)),
-            (dec_hook, "dec_hook", ("type", "value")),
-            (redact, "redact", ("text",)),
-            (connect, "connect", ()),
-        ):
-            if function is not None:
-                check_function(function, name, arguments)
-        check_logger(logger)
-        now = checked_clock(clock)
-        codec = Codec(enc_hook, dec_hook)
-        self.hooks = hooks.Hooks(codec, redact, StateCache(), **hook_options)
+    def __init__(self, options: SimpleNamespace) -> None:
+        _check_options(options)
+        path, readonly, redact = options.path, options.readonly, options.redact
+        wait_timeout = options.wait_timeout
+        now = checked_clock(options.clock)
+        codec = Codec(options.enc_hook, options.dec_hook)
+        self.hooks = hooks.Hooks(
+            codec,
+            redact,
+            StateCache(),
+            operation=options.operation,
+            state=options.state,
+            validate=options.validate,
+            authorize=options.authorize,
+            upcast=options.upcast,
+        )
 
         self.store: _Backend
         remote = None
         if is_postgres_url(path):
             remote = self.store = import_postgres("store").PostgresStore(
                 path,
-                schema=schema,
-                failover=failover,
-                connect=connect,
+                schema=options.schema,
+                failover=options.failover,
+                connect=options.connect,
                 readonly=readonly,
-                create=create,
+                create=options.create,
                 wait_timeout=wait_timeout,
             )
-            now = remote.now if clock is time.time_ns else now
-        elif (schema, failover, connect) != (None, None, None):
+            now = remote.now if options.clock is time.time_ns else now
+        elif (options.schema, options.failover, options.connect) != (None, None, None):
+            schema, failover = options.schema, options.failover
             raise ValueError(f"{schema=}, {failover=} and connect need a postgresql:// URL as the path")
         elif path == MemoryStore.location:
-            if readonly or not create:
+            if readonly or not options.create:
                 raise ValueError("an in-memory journal is always new and writable; omit readonly and create")
             self.store = MemoryStore()
         else:
             self.store = LmdbStore(
                 check_directory(path),
                 readonly=readonly,
-                create=create,
-                map_size=map_size,
-                max_size=max_size,
+                create=options.create,
+                map_size=options.map_size,
+                max_size=options.max_size,
                 wait_timeout=wait_timeout,
                 clock=now,
             )
@@ -147,18 +122,18 @@ class Handle:
             now=now,
             monotonic=time.monotonic,
             redact=redact,
-            grace=grace,
-            run_timeout=run_timeout,
+            grace=options.grace,
+            run_timeout=options.run_timeout,
         )
         if not readonly:  # A local journal has entries only if it was copied from PostgreSQL.
             with contextlib.suppress(CorruptRecordError):
                 self.ctx.drains_outbox = self.store.is_remote or bool(self.store.scan(OUTBOX, REFUSED + b"\xff", 1))
-        self.wait_timeout = wait_timeout
-        self.inline_reconcile = inline_reconcile
+        self.wait_timeout: float = wait_timeout
+        self.inline_reconcile: bool = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)
         self.pool = ThreadPool()
-        self.log = EventLog(logger, self.store.journal_id)
+        self.log = EventLog(options.logger, self.store.journal_id)
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
         if self.store.is_restored and not readonly and (mark := read_restored(self.store)):
@@ -362,6 +337,30 @@ class JournalBase:
     def journal_id(self) -> str:
         """The journal's ID, as 32 hexadecimal digits."""
         return self._store.journal_id
+
+
+def _check_options(options: SimpleNamespace) -> None:
+    """Check the arguments of `journal.open` that are not checked where they are used."""
+    for name in ("readonly", "create", "inline_reconcile"):
+        check_bool(getattr(options, name), name)
+    _check_map_size(options.map_size, "map_size")
+    if options.max_size is not None:
+        _check_map_size(options.max_size, "max_size")
+    check_seconds(options.wait_timeout, "wait_timeout", allow_zero=True)
+    check_seconds(options.grace, "grace", allow_zero=True)
+    if options.run_timeout is not None:
+        check_seconds(options.run_timeout, "run_timeout")
+    parameters = {"enc_hook": ("value",), "dec_hook": ("type", "value"), "redact": ("text",), "connect": ()}
+    for name, arguments in parameters.items():
+        function = getattr(options, name)
+        if function is not None:
+            check_function(function, name, arguments)
+    check_logger(options.logger)
+
+
+def _check_map_size(size: Any, name: str) -> None:
+    if not MAP_BYTES_MIN <= check_int(size, name) <= MAP_BYTES_MAX:
+        raise ValueError(f"{name} must be from {MAP_BYTES_MIN} to {MAP_BYTES_MAX} bytes, not {size}")
 
 
 def is_postgres_url(path: object) -> bool:
