@@ -54,6 +54,7 @@ from journal.values import (
     Uncertain,
 )
 from recovery import Intent, Settled
+from recovery.retry import Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -147,7 +148,7 @@ class AsyncJournal(JournalBase):
         return self._sync
 
     async def close(self) -> None:
-        """Wait up to `wait_timeout` seconds for running effects, then close the journal.
+        """Wait up to `wait_timeout` for running effects, then close the journal.
 
         After that time, a coroutine `run` is cancelled and its effect is left without an outcome. A plain `run` cannot
         be stopped. Its result is not recorded, and other users of the journal see the effect as running until `run`
@@ -232,7 +233,7 @@ class AsyncJournal(JournalBase):
         """Return the last position of the log. See `Journal.head`."""
         return await self._read(log_reading.head)
 
-    async def wait(self, after: int, timeout: float | None = None) -> Cursor:  # noqa: ASYNC109 - part of the API
+    async def wait(self, after: int, timeout: Duration | None = None) -> Cursor:  # noqa: ASYNC109 - part of the API
         """Wait for a commit after position `after`, and return the log's last position. See `Journal.wait`."""
         return await self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
@@ -245,9 +246,9 @@ class AsyncJournal(JournalBase):
         reconcile: Callable[[AsyncSignal], Any] | None = None,
         request: Any = None,
         returns: None = None,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[T] | Uncertain: ...
     @overload
     async def effect(
@@ -258,9 +259,9 @@ class AsyncJournal(JournalBase):
         reconcile: Callable[[AsyncSignal], Any] | None = None,
         request: Any = None,
         returns: None = None,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[T] | Uncertain: ...
     @overload
     async def effect(
@@ -271,9 +272,9 @@ class AsyncJournal(JournalBase):
         reconcile: Callable[[AsyncSignal], Any] | None = None,
         request: Any = None,
         returns: type[T],
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[T] | Uncertain: ...
     @overload
     async def effect(
@@ -284,9 +285,9 @@ class AsyncJournal(JournalBase):
         reconcile: Callable[[AsyncSignal], Any] | None = None,
         request: Any = None,
         returns: Any,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[Any] | Uncertain: ...
     async def effect(
         self,
@@ -296,9 +297,9 @@ class AsyncJournal(JournalBase):
         reconcile: Callable[[AsyncSignal], Any] | None = None,
         request: Any = None,
         returns: Any = None,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[Any] | Uncertain:
         """Run an effect at most once, and return its outcome.
 
@@ -319,7 +320,7 @@ class AsyncJournal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> T: ...
     @overload
     async def run_effect(
@@ -330,7 +331,7 @@ class AsyncJournal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> T: ...
     @overload
     async def run_effect(
@@ -341,7 +342,7 @@ class AsyncJournal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: type[T],
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> T: ...
     @overload
     async def run_effect(
@@ -352,7 +353,7 @@ class AsyncJournal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: Any,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> Any: ...
     async def run_effect(
         self,
@@ -362,7 +363,7 @@ class AsyncJournal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: Any = None,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> Any:
         """Run an effect whose recipient deduplicates by key, and return its result.
 

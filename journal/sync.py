@@ -49,6 +49,7 @@ from journal.values import (
     Uncertain,
 )
 from recovery import Intent, Settled
+from recovery.retry import Duration
 
 T = TypeVar("T")
 
@@ -65,11 +66,11 @@ def open(  # noqa: A001 - used as journal.open
     create: bool = True,
     map_size: int = MAP_BYTES_DEFAULT,
     max_size: int | None = None,
-    wait_timeout: float = WAIT_TIMEOUT_SECONDS,
+    wait_timeout: Duration = WAIT_TIMEOUT_SECONDS,
     clock: Callable[[], int] = time.time_ns,
     logger: Any = None,
-    grace: float = 0,
-    run_timeout: float | None = None,
+    grace: Duration = 0,
+    run_timeout: Duration | None = None,
     inline_reconcile: bool = False,
     enc_hook: Callable[[Any], Any] | None = None,
     dec_hook: Callable[[Any, Any], Any] | None = None,
@@ -79,6 +80,8 @@ def open(  # noqa: A001 - used as journal.open
     connect: Callable[[], Any] | None = None,
 ) -> Journal:
     """Open a journal, creating it if its directory or PostgreSQL schema is missing or empty.
+
+    Here and in the methods of `Journal`, a duration is a number of seconds or a `timedelta`.
 
     Args:
         path: A directory whose parent exists, a `postgresql://` URL (extra `postgres`), or ":memory:"
@@ -97,7 +100,7 @@ def open(  # noqa: A001 - used as journal.open
         map_size: The initial size of the memory map, in bytes of address space. It grows automatically.
             Ignored on Windows.
         max_size: The maximum size of the memory map, and thus of the stored data, in bytes.
-        wait_timeout: Seconds that a call waits for another process or for the server. With 0, it does not wait.
+        wait_timeout: How long a call waits for another process or for the server. With 0, it does not wait.
         clock: Returns the time in nanoseconds since the epoch. On PostgreSQL, the default is the server's clock.
         logger: A structlog or standard logger. The default is the standard logger `journal`.
         grace: The default `grace` for `Journal.effect` and `Intent`.
@@ -123,7 +126,7 @@ def open(  # noqa: A001 - used as journal.open
         JournalUnavailableError: The server is unreachable. Unless `readonly` is true, also raised if the server is a
             standby or has `fsync=off`.
         JournalLockedError: The journal is already open in this process.
-        JournalBusyError: Another process kept creating or replacing the data file for `wait_timeout` seconds, or a
+        JournalBusyError: Another process kept creating or replacing the data file for `wait_timeout`, or a
             process in another PID namespace has the same PID.
         UnsupportedFormatError: The directory holds other files, another format or a corrupt data file.
         UnsupportedFilesystemError: The directory is on a network file system.
@@ -278,10 +281,10 @@ class Journal(JournalBase):
         """Return the last position of the log, or 0 if it is empty."""
         return self._read(log_reading.head)
 
-    def wait(self, after: int, timeout: float | None = None) -> Cursor:
+    def wait(self, after: int, timeout: Duration | None = None) -> Cursor:
         """Wait until any process commits a record after position `after`, then return the log's last position.
 
-        If `timeout` seconds pass first, the last position is returned anyway. The log is polled at least ten times a
+        If `timeout` passes first, the last position is returned anyway. The log is polled at least ten times a
         second.
 
         Raises:
@@ -298,9 +301,9 @@ class Journal(JournalBase):
         reconcile: Callable[[Signal], Any] | None = None,
         request: Any = None,
         returns: None = None,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[T] | Uncertain: ...
     @overload
     def effect(
@@ -311,9 +314,9 @@ class Journal(JournalBase):
         reconcile: Callable[[Signal], Any] | None = None,
         request: Any = None,
         returns: type[T],
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[T] | Uncertain: ...
     @overload
     def effect(
@@ -324,9 +327,9 @@ class Journal(JournalBase):
         reconcile: Callable[[Signal], Any] | None = None,
         request: Any = None,
         returns: Any,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[Any] | Uncertain: ...
     def effect(
         self,
@@ -336,9 +339,9 @@ class Journal(JournalBase):
         reconcile: Callable[[Signal], Any] | None = None,
         request: Any = None,
         returns: Any = None,
-        reconcile_timeout: float = RECONCILE_TIMEOUT_SECONDS,
-        grace: float | None = None,
-        run_timeout: float | None = None,
+        reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
+        grace: Duration | None = None,
+        run_timeout: Duration | None = None,
     ) -> Accepted[Any] | Uncertain:
         """Run an effect at most once, and return its outcome.
 
@@ -356,10 +359,10 @@ class Journal(JournalBase):
             request: A value that describes the call, such as its arguments. A later call with the same key and a
                 different `request` is rejected.
             returns: The type of the proof. By default it is plain JSON.
-            reconcile_timeout: Seconds after which the answer of `reconcile` is ignored.
-            grace: Seconds after the end of an attempt during which its request may still arrive. During that time, a
+            reconcile_timeout: The time after which the answer of `reconcile` is ignored.
+            grace: The time after the end of an attempt during which its request may still arrive. During that time, a
                 proof from `reconcile` is recorded, but `None` or `NotPerformed` leaves the effect unresolved.
-            run_timeout: Declares that `run` sends its request within this many seconds of the intent, or never. The
+            run_timeout: Declares that `run` sends its request within this time after the intent, or never. The
                 journal does not interrupt `run`.
 
         Raises:
@@ -387,7 +390,7 @@ class Journal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> T: ...
     @overload
     def run_effect(
@@ -398,7 +401,7 @@ class Journal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: type[T],
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> T: ...
     @overload
     def run_effect(
@@ -409,7 +412,7 @@ class Journal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: Any,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> Any: ...
     def run_effect(
         self,
@@ -419,7 +422,7 @@ class Journal(JournalBase):
         retry_failed: bool | Callable[[EffectRecord], bool] = True,
         request: Any = None,
         returns: Any = None,
-        idempotency_window: float | None = None,
+        idempotency_window: Duration | None = None,
     ) -> Any:
         """Run an effect whose recipient deduplicates by key, and return its result.
 
@@ -433,7 +436,7 @@ class Journal(JournalBase):
                 `EffectRecord` and returns a boolean.
             request: As for `effect`.
             returns: As for `effect`.
-            idempotency_window: Seconds after the first attempt for which the recipient remembers the key. After that, an
+            idempotency_window: How long after the first attempt the recipient remembers the key. After that, an
                 effect that may have happened becomes uncertain instead of running again.
 
         Raises:

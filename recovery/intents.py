@@ -9,6 +9,8 @@ from uuid import UUID
 
 import msgspec
 
+from recovery.retry import Duration
+
 Key = str | UUID | tuple[str | int | UUID, ...]
 
 
@@ -17,7 +19,7 @@ class Intent(msgspec.Struct, frozen=True):
 
     With `reconcile` and no `idempotency_window`, it runs at most once, like `Journal.effect`. Otherwise it may be
     repeated, like `Journal.run_effect`, and `reconcile` is used once the window has passed. The fields are the parameters
-    of those methods. Durations are seconds.
+    of those methods. Durations are seconds or `timedelta`.
     """
 
     key: Key
@@ -25,10 +27,10 @@ class Intent(msgspec.Struct, frozen=True):
     reconcile: Callable[..., Any] | None = None
     request: Any = None
     returns: Any = None
-    reconcile_timeout: float = 30.0
-    grace: float | None = None
-    run_timeout: float | None = None
-    idempotency_window: float | None = None
+    reconcile_timeout: Duration = 30.0
+    grace: Duration | None = None
+    run_timeout: Duration | None = None
+    idempotency_window: Duration | None = None
 
 
 class Stop(msgspec.Struct, frozen=True):

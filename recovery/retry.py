@@ -6,6 +6,9 @@ import math
 from dataclasses import dataclass
 from datetime import timedelta
 
+Duration = float | timedelta
+"""A length of time. A number is in seconds."""
+
 
 @dataclass(frozen=True)
 class Retry:
@@ -26,9 +29,9 @@ class Retry:
     """
 
     attempts: int = 10
-    initial: float | timedelta = 1
+    initial: Duration = 1
     factor: float = 2
-    maximum: float | timedelta = 3600
+    maximum: Duration = 3600
     jitter: bool = True
 
     def __post_init__(self) -> None:

@@ -6,12 +6,14 @@ import functools
 import inspect
 import math
 from collections.abc import Iterable
+from datetime import timedelta
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
 from typing import Any, Final
 
 from journal._codec.keys import check_name
 from journal._limits import REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import NotPerformed
+from recovery.retry import Duration
 
 
 def check_stream(stream: Any) -> str:
@@ -48,14 +50,6 @@ def check_time(value: Any, name: str) -> int:
     if not 0 <= value < 1 << 63:
         raise ValueError(f"{name} must be nanoseconds since the epoch, from 0 to 2**63 - 1, not {value}")
     return int(value)
-
-
-def check_seconds(value: Any, name: str, *, allow_zero: bool = False) -> None:
-    """Check that a duration is a finite, positive number."""
-    is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    if not is_number or not 0 <= value < math.inf or (value == 0 and not allow_zero):
-        bound = "at least 0" if allow_zero else "greater than 0"
-        raise ValueError(f"{name} must be a finite number of seconds, {bound}, not {value!r}")
 
 
 def check_bool(value: Any, name: str) -> None:
@@ -134,6 +128,8 @@ _DURATION_NS_MAX: Final = 1 << 61
 """About 73 years. Longer durations are cut to this, so that a deadline fits into 64 bits."""
 
 
-def nanoseconds(seconds: float) -> int:
-    """Convert seconds to nanoseconds, rounding up."""
-    return math.ceil(min(seconds * 1_000_000_000, _DURATION_NS_MAX))
+def nanoseconds(duration: Duration) -> int:
+    """Convert a duration that `to_seconds` has accepted to nanoseconds, rounding up."""
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    return math.ceil(min(duration * 1_000_000_000, _DURATION_NS_MAX))

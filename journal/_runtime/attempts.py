@@ -6,6 +6,7 @@ import asyncio
 import math
 import threading
 import time
+from datetime import timedelta
 from typing import Any
 
 import msgspec
@@ -16,6 +17,7 @@ from journal._runtime.singleflight import current_scope, enclosing_calls
 from journal._runtime.threads import LoopWakeup
 from journal._store import digest
 from journal.errors import StoredKey
+from recovery.retry import Duration, to_seconds
 
 
 class Signal:
@@ -42,8 +44,9 @@ class Signal:
         """Whether the answer is no longer needed."""
         return self._cancelled.is_set() or time.monotonic() >= self.deadline
 
-    def wait(self, seconds: float) -> bool:
+    def wait(self, seconds: Duration) -> bool:
         """Sleep for `seconds`, or until cancelled. Return `True` if cancelled."""
+        seconds = _sleep_seconds(seconds)
         limited = self._limit(seconds)
         return self._cancelled.wait(limited) or self._after_timeout(limited < seconds)
 
@@ -51,11 +54,7 @@ class Signal:
         """Mark the answer as no longer needed."""
         self._cancelled.set()
 
-    def _limit(self, seconds: Any) -> float:
-        if not isinstance(seconds, int | float) or isinstance(seconds, bool):
-            raise TypeError(f"seconds must be a number, not {type(seconds).__name__}: {seconds!r}")
-        if math.isnan(seconds):
-            raise ValueError("seconds must be a number, not nan")
+    def _limit(self, seconds: float) -> float:
         return min(seconds, self.deadline - time.monotonic(), threading.TIMEOUT_MAX)
 
     def _after_timeout(self, was_deadline: bool) -> bool:
@@ -71,12 +70,13 @@ class AsyncSignal(Signal):
         super().__init__(entry, seconds)
         self._wakeups: list[LoopWakeup] = []
 
-    def wait(self, seconds: float) -> Any:
+    def wait(self, seconds: Duration) -> Any:
         """Sleep for `seconds`, or until cancelled. Return `True` if cancelled."""
         try:
             asyncio.get_running_loop()
         except RuntimeError:
             return super().wait(seconds)
+        seconds = _sleep_seconds(seconds)
         return self._wait(seconds, self._limit(seconds))
 
     def cancel(self) -> None:
@@ -91,6 +91,15 @@ class AsyncSignal(Signal):
             return self.cancelled or await wakeup.wait(limited) or self._after_timeout(limited < seconds)
         finally:
             self._wakeups.remove(wakeup)
+
+
+def _sleep_seconds(duration: object) -> float:
+    """Check the argument of `Signal.wait`. It is often computed from a deadline, and so may be negative or infinite."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, int | float) and (duration < 0 or duration == math.inf):
+        return duration
+    return to_seconds(duration, "seconds")
 
 
 class Attempt(msgspec.Struct, frozen=True):

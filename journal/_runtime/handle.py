@@ -20,7 +20,7 @@ from journal._core.effects.protocol import EffectCall
 from journal._core.log import hooks, outbox
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context
-from journal._core.validation import check_bool, check_function, check_int, check_seconds, check_time
+from journal._core.validation import check_bool, check_function, check_int, check_time
 from journal._imports import import_late
 from journal._limits import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal._records import CLEARED, FAILED, FORMAT_VERSION, INTENT, RELEASED, UNCERTAIN
@@ -58,6 +58,7 @@ from journal.errors import (
     JournalReadonlyError,
 )
 from journal.values import Cursor, Stats
+from recovery.retry import to_seconds
 
 T = TypeVar("T")
 
@@ -72,7 +73,11 @@ class Handle:
     def __init__(self, options: SimpleNamespace) -> None:
         _check_options(options)
         path, readonly, redact = options.path, options.readonly, options.redact
-        wait_timeout = options.wait_timeout
+        wait_timeout = to_seconds(options.wait_timeout, "wait_timeout")
+        grace = to_seconds(options.grace, "grace")
+        run_timeout = None
+        if options.run_timeout is not None:
+            run_timeout = to_seconds(options.run_timeout, "run_timeout", allow_zero=False)
         now = checked_clock(options.clock)
         codec = Codec(options.enc_hook, options.dec_hook)
         self.hooks = hooks.Hooks(
@@ -122,13 +127,13 @@ class Handle:
             now=now,
             monotonic=time.monotonic,
             redact=redact,
-            grace=options.grace,
-            run_timeout=options.run_timeout,
+            grace=grace,
+            run_timeout=run_timeout,
         )
         if not readonly:  # A local journal has entries only if it was copied from PostgreSQL.
             with contextlib.suppress(CorruptRecordError):
                 self.ctx.drains_outbox = self.store.is_remote or bool(self.store.scan(OUTBOX, REFUSED + b"\xff", 1))
-        self.wait_timeout: float = wait_timeout
+        self.wait_timeout = wait_timeout
         self.inline_reconcile: bool = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)
@@ -346,10 +351,6 @@ def _check_options(options: SimpleNamespace) -> None:
     _check_map_size(options.map_size, "map_size")
     if options.max_size is not None:
         _check_map_size(options.max_size, "max_size")
-    check_seconds(options.wait_timeout, "wait_timeout", allow_zero=True)
-    check_seconds(options.grace, "grace", allow_zero=True)
-    if options.run_timeout is not None:
-        check_seconds(options.run_timeout, "run_timeout")
     parameters = {"enc_hook": ("value",), "dec_hook": ("type", "value"), "redact": ("text",), "connect": ()}
     for name, arguments in parameters.items():
         function = getattr(options, name)

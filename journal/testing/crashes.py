@@ -14,6 +14,7 @@ from journal.testing.injector import Trace
 from journal.testing.recipient import FakeRecipient, Recipient
 from journal.testing.report import CATEGORIES, CrashReport
 from journal.testing.trials import RESTARTS_MAX, CodeCrash, Crash, RequestCrash, Runner, fake_state
+from recovery.retry import Duration, to_seconds
 
 _STABLE_KEYS: Final = "use the same operation IDs and effect keys at every start"
 
@@ -22,7 +23,7 @@ def crash_points(
     scenario: Callable[[str], object],
     *recipients: Recipient,
     points_max: int = 1_000,
-    timeout: float = 60.0,
+    timeout: Duration = 60.0,
     key_of: Callable[[Any], Any] | None = None,
 ) -> CrashReport:
     """Kill a scenario at each of its crash points, restart it, and report duplicated and lost effects.
@@ -38,7 +39,7 @@ def crash_points(
         *recipients: The external systems whose deliveries are counted.
         points_max: The maximum number of crashes. If there are more crash points, lines of your code outside `run` are
             skipped first.
-        timeout: The time limit in seconds for one execution of the scenario.
+        timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
         key_of: Converts a recipient's key to the effect's key. By default they are assumed to be equal.
 
     Raises:
@@ -49,7 +50,7 @@ def crash_points(
     """
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a positive integer; got {points_max!r}")
-    runner = Runner(scenario, recipients, timeout, key_of)
+    runner = Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of)
     baseline, first_start, crashes = _run_baseline(runner)
     ideal = _run_ideal(runner, baseline)
     violations = list(baseline_violations(ideal=ideal, baseline=baseline))
@@ -77,7 +78,7 @@ def crash_points(
 
 @contextlib.contextmanager
 def after_crash(
-    scenario: Callable[[str], object], *recipients: Recipient, number: int, timeout: float = 60.0
+    scenario: Callable[[str], object], *recipients: Recipient, number: int, timeout: Duration = 60.0
 ) -> Iterator[str]:
     """Reproduce one crash and provide the path of the resulting journal to a `with` block.
 
@@ -88,7 +89,7 @@ def after_crash(
         scenario: The scenario that was passed to `crash_points`.
         *recipients: The recipients that were passed to `crash_points`.
         number: The crash to reproduce, from `Violation.number`.
-        timeout: The time limit in seconds for one execution of the scenario.
+        timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
 
     Raises:
         RuntimeError: If the scenario is not testable (see `crash_points`) or finishes before the crash point.
@@ -97,7 +98,7 @@ def after_crash(
     """
     if type(number) is not int:
         raise TypeError(f"number must be an integer from Violation.number; got {number!r}")
-    runner = Runner(scenario, recipients, timeout, key_of=lambda key: key)
+    runner = Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key)
     _, _, crashes = _run_baseline(runner)
     if not 1 <= number <= len(crashes):
         raise ValueError(f"number must be between 1 and {len(crashes)}; got {number}")

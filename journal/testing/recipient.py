@@ -11,6 +11,7 @@ import time
 import weakref
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from datetime import timedelta
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
@@ -81,8 +82,10 @@ class FakeRecipient:
         *,
         deduplicates: bool = False,
         proves_absence: bool = False,
-        seconds: float = 0.0,
+        seconds: float | timedelta = 0.0,
     ) -> None:
+        if isinstance(seconds, timedelta):
+            seconds = seconds.total_seconds()
         if not is_duration(seconds) or seconds < 0:
             raise ValueError(f"seconds must be a number between 0 and 292 years; got {seconds!r}")
         if path is None:

@@ -72,10 +72,6 @@ class Runner(msgspec.Struct, frozen=True):
                 raise TypeError(f"a recipient must have the methods deliveries() and clear(); got {recipient!r}")
         if self.key_of is not None and not callable(self.key_of):
             raise TypeError(f"key_of must be a function that takes a recipient's key; got {self.key_of!r}")
-        if type(self.timeout) not in (int, float):
-            raise TypeError(f"timeout must be a number of seconds; got {self.timeout!r}")
-        if not self.timeout > 0:
-            raise ValueError(f"timeout must be positive; got {self.timeout!r}")
 
     @property
     def fakes(self) -> list[RecipientState]:

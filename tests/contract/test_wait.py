@@ -63,9 +63,9 @@ def test_wait_rejects_out_of_range_cursor(j: Journal, after: int) -> None:
         j.wait(after)
 
 
-@pytest.mark.parametrize("timeout", [-1, float("nan"), "1"])
-def test_wait_rejects_invalid_timeout(j: Journal, timeout: Any) -> None:
-    with pytest.raises(ValueError, match="timeout"):
+@pytest.mark.parametrize("timeout, error", [(-1, ValueError), (float("nan"), ValueError), ("1", TypeError)])
+def test_wait_rejects_invalid_timeout(j: Journal, timeout: Any, error: type[Exception]) -> None:
+    with pytest.raises(error, match="timeout"):
         j.wait(0, timeout)
 
 

@@ -41,7 +41,7 @@ from journal._core.requests import (
     Steps,
     Suspended,
 )
-from journal._core.validation import check_function, check_seconds, describe_mistake, nanoseconds
+from journal._core.validation import check_function, describe_mistake, nanoseconds
 from journal._limits import PROOF_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import (
     ACCEPTED,
@@ -91,6 +91,7 @@ from journal.errors import (
 )
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide
+from recovery.retry import to_seconds
 
 _OUTCOME: Final = SpaceClass.OUTCOME
 
@@ -569,7 +570,8 @@ class EffectCall(msgspec.Struct):
         if reconcile is not None:
             self.has_called = True
             try:
-                answer = _check_answer((yield Reconcile(reconcile, entry, self.intent.reconcile_timeout)))
+                seconds = to_seconds(self.intent.reconcile_timeout, "reconcile_timeout")
+                answer = _check_answer((yield Reconcile(reconcile, entry, seconds)))
             except NotPerformed as error:
                 absence = error
             except Exception as error:  # noqa: BLE001 - chained
@@ -640,13 +642,13 @@ def new_call(
     if intent.reconcile is not None:
         check_function(intent.reconcile, "reconcile", ("signal",), ctx.is_async)
     if type(timeout) is not float or not 0 < timeout < math.inf:
-        check_seconds(timeout, "reconcile_timeout")
+        to_seconds(timeout, "reconcile_timeout", allow_zero=False)
     if intent.grace is not None:
-        check_seconds(intent.grace, "grace", allow_zero=True)
+        to_seconds(intent.grace, "grace")
     if intent.run_timeout is not None:
-        check_seconds(intent.run_timeout, "run_timeout")
+        to_seconds(intent.run_timeout, "run_timeout", allow_zero=False)
     if intent.idempotency_window is not None:
-        check_seconds(intent.idempotency_window, "idempotency_window")
+        to_seconds(intent.idempotency_window, "idempotency_window", allow_zero=False)
     if type(retry_failed) is not bool:
         check_function(retry_failed, "retry_failed", ("record",), ctx.is_async)
     return EffectCall(

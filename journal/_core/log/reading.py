@@ -27,7 +27,7 @@ from journal._core.log.streams import (
     read_stream,
 )
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
-from journal._core.validation import check_int, check_limit, check_seconds, check_stream
+from journal._core.validation import check_int, check_limit, check_stream
 from journal._limits import STREAM_BYTES_MAX
 from journal._records import (
     is_erased,
@@ -42,6 +42,7 @@ from journal._store import (
 )
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
+from recovery.retry import to_seconds
 
 WAIT_INTERVAL_SECONDS: Final = 0.1
 """The longest pause between polls. Many callers may wait for hours."""
@@ -54,12 +55,13 @@ def head(reader: Reader) -> Cursor:
 
 def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
     """Return the head once it is past `after`, or when the timeout expires."""
+    seconds = math.inf
     if timeout not in (None, math.inf):
-        check_seconds(timeout, "timeout", allow_zero=True)
+        seconds = to_seconds(timeout, "timeout")
     position = yield Read(partial(check_position, cursor=after))
     if position > after and (yield from outbox.drain(ctx, hooks, 0)):  # A busy log must not starve the outbox.
         position = yield Read(head)
-    pause = Pause(math.inf if timeout is None else timeout, WAIT_INTERVAL_SECONDS)
+    pause = Pause(seconds, WAIT_INTERVAL_SECONDS)
     polling = ctx.polling if ctx.store.is_remote else {}
     try:
         with contextlib.suppress(DeadlineError):

@@ -136,3 +136,5 @@ def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
     j.run_effect("mail-7", wrong)  # type: ignore[arg-type]  # run takes no arguments
     journal.open("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
+    journal.open_async("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
+    journal.open_async("orders.journal", grace="60")  # type: ignore[arg-type]  # not a duration

@@ -1,0 +1,62 @@
+"""A `timedelta` is accepted wherever a number of seconds is."""
+
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, Signal
+from journal.testing import ManualClock
+
+HOUR = timedelta(hours=1)
+HOUR_NS = 3_600 * 10**9
+
+
+def time_out() -> None:
+    raise TimeoutError("no answer")
+
+
+@pytest.mark.parametrize("given_to", ["open", "effect"])
+def test_grace_and_run_timeout_accept_timedelta(open_journal: Callable[..., Journal], given_to: str) -> None:
+    options: dict[str, Any] = {"open": {}, "effect": {}, given_to: {"grace": HOUR, "run_timeout": 2 * HOUR}}
+    clock = ManualClock()
+    j = open_journal(clock=clock, wait_timeout=HOUR, **options["open"])
+
+    def look_up(signal: Signal) -> None:
+        assert not signal.wait(timedelta(0))
+
+    outcome = j.effect("sent", run=lambda: journal.current_attempt().not_after, **options["effect"])
+    with pytest.raises(EffectUnresolvedError):
+        j.effect("lost", run=time_out, **options["effect"])
+    with pytest.raises(EffectUnresolvedError) as caught:
+        j.effect("lost", run=time_out, reconcile=look_up, reconcile_timeout=HOUR, **options["effect"])
+
+    assert outcome == Accepted(clock.now + 2 * HOUR_NS, "run")
+    assert caught.value.retry_at == clock.now + HOUR_NS
+
+
+def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callable[..., Journal]) -> None:
+    clock = ManualClock()
+    j = open_journal(clock=clock)
+    j.append("orders", 1, op_id="1")
+    reasons = []
+
+    for _ in range(3):
+        stopped = j.recover(intents=lambda _: [Intent("charge", time_out, idempotency_window=HOUR)]).stopped
+        reasons.append(stopped and stopped.reason)
+        clock.advance(0.75 * HOUR)
+
+    assert reasons == ["failed", "failed", "uncertain"]
+
+
+def test_wait_accepts_timedelta(j: Journal) -> None:
+    assert j.wait(0, timedelta(milliseconds=1)) == 0
+
+
+def test_negative_timedelta_is_rejected(j: Journal) -> None:
+    with pytest.raises(ValueError, match="grace"):
+        j.effect("mail", run=time_out, grace=-HOUR)
+
+    assert j.head() == 0
