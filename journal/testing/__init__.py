@@ -5,7 +5,6 @@ Start with `crash_points`. It kills your service at every crash point, restarts 
 
 from journal.testing.clock import ManualClock, fast_forward
 from journal.testing.crashes import after_crash, crash_points
-from journal.testing.memory import open_in_memory
 from journal.testing.recipient import FakeRecipient, Recipient
 from journal.testing.report import CrashReport, Violation
 
@@ -18,5 +17,4 @@ __all__ = [
     "after_crash",
     "crash_points",
     "fast_forward",
-    "open_in_memory",
 ]

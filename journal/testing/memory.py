@@ -1,4 +1,4 @@
-"""Temporary journals on a memory file system."""
+"""Temporary directories on a memory file system."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import journal
 from journal import _platform
 
 _TMPFS: Final = "/dev/shm"  # noqa: S108 - only used through mkdtemp
@@ -35,21 +34,3 @@ def temporary_directory() -> Iterator[Path]:
         yield directory
     finally:
         _platform.retry_while_shared(lambda: shutil.rmtree(directory))
-
-
-@contextlib.contextmanager
-def open_in_memory(**options: Any) -> Iterator[journal.Journal]:
-    """Open an empty journal that is deleted at the end of the `with` block.
-
-    This is an ordinary journal in `/dev/shm`, or in the default temporary directory if `/dev/shm` is not writable.
-
-    Args:
-        **options: Passed to `journal.open`.
-
-    Raises:
-        TypeError: If `create` or `readonly` is passed.
-    """
-    if not options.keys().isdisjoint({"create", "readonly"}):
-        raise TypeError("open_in_memory always creates a new journal; omit `create` and `readonly`")
-    with temporary_directory() as directory, journal.open(directory / "journal", **options) as j:
-        yield j

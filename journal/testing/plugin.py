@@ -21,10 +21,11 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def memory_journal() -> Iterator[Journal]:
-    """Provide an empty journal that is deleted after the test. Use `open_in_memory` to pass options."""
-    from journal.testing.memory import open_in_memory
+    """Provide an empty journal that is deleted after the test. To pass options, use `journal.open(":memory:")`."""
+    import journal
+    from journal.testing.memory import temporary_directory
 
-    with open_in_memory() as j:
+    with temporary_directory() as directory, journal.open(directory / "journal") as j:
         yield j
 
 

@@ -26,7 +26,8 @@ import pytest
 
 import journal
 from journal import Found, Intent, NotPerformed
-from journal.testing import CrashReport, FakeRecipient, Violation, after_crash, crash_points, open_in_memory
+from journal.testing import CrashReport, FakeRecipient, Violation, after_crash, crash_points
+from journal.testing.memory import temporary_directory
 from journal.testing.processes import Write, run_in_child
 from tests.integration.testing import shop
 
@@ -533,12 +534,12 @@ def test_scenario_is_restarted_after_an_idle_start(only_crash: Callable[[int], N
     crash_points(scenario, recipient).check()
 
 
-def test_temporary_journals_are_created_in_the_trial_directory() -> None:
+def test_temporary_directories_are_created_in_the_trial_directory() -> None:
     recipient = FakeRecipient(deduplicates=True)
 
     def scenario(path: str) -> None:
-        with open_in_memory() as j:
-            assert Path(path).parent in Path(j.path).parents
+        with temporary_directory() as directory:
+            assert Path(path).parent in directory.parents
         deliver_once(path, recipient)
 
     crash_points(scenario, recipient, points_max=1).check()
@@ -893,7 +894,7 @@ def deliver_once(path: str, recipient: FakeRecipient, suffix: str = "") -> None:
 
 
 def in_memory(recipient: FakeRecipient, _path: str) -> None:
-    with open_in_memory() as j:
+    with journal.open(":memory:") as j:
         j.run_effect(KEY, lambda: recipient.deliver(KEY))
 
 

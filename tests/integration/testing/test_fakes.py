@@ -1,4 +1,4 @@
-"""Tests of `FakeRecipient`, `ManualClock` and `open_in_memory`."""
+"""Tests of `FakeRecipient`, `ManualClock` and the fixtures."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ import pytest
 
 import journal
 from journal import EffectUnresolvedError, NotPerformed
-from journal.testing import FakeRecipient, ManualClock, open_in_memory
+from journal.testing import FakeRecipient, ManualClock
+from journal.testing.memory import temporary_directory
 
 
 def test_each_delivery_has_its_own_receipt(fake_recipient: FakeRecipient) -> None:
@@ -170,7 +171,7 @@ def test_clock_rejects_invalid_durations(seconds: Any) -> None:
 
 def test_records_use_the_manual_clock() -> None:
     clock = ManualClock()
-    with open_in_memory(clock=clock) as j:
+    with journal.open(":memory:", clock=clock) as j:
         first = j.append("s", 1, op_id="1")
         clock.advance(1.5)
         second = j.append("s", 2, op_id="2")
@@ -195,15 +196,8 @@ def unreachable() -> None:
     raise AssertionError("run must not be called")
 
 
-@pytest.mark.parametrize("option", ["create", "readonly"])
-def test_open_in_memory_rejects_create_and_readonly(option: str) -> None:
-    with pytest.raises(TypeError, match="always creates"), open_in_memory(**{option: True}):
-        pass
+def test_temporary_directory_is_deleted_with_its_journal() -> None:
+    with temporary_directory() as directory, journal.open(directory / "journal") as j:
+        assert Path(j.path).is_dir()
 
-
-def test_open_in_memory_deletes_its_directory() -> None:
-    with open_in_memory() as j:
-        path = Path(j.path)
-        assert path.is_dir()
-
-    assert not path.parent.exists()
+    assert not directory.exists()
