@@ -482,7 +482,7 @@ class Journal(JournalBase):
         """Return the effects that failed or have an intent without an outcome, sorted by key.
 
         The cost is proportional to the number of these effects. An effect with a corrupt record is listed with its key,
-        phase and position, and the reason "damaged".
+        phase and position, and the reason "corrupt".
 
         Raises:
             CorruptRecordError: The key of a corrupt effect cannot be read.

@@ -223,17 +223,17 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
     """A log record of any kind.
 
     Attributes:
-        kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `pruned` or `damaged`.
+        kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `pruned` or `corrupt`.
             `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`.
         at: The time of the commit, in nanoseconds since the Unix epoch.
-        facts: The record's other fields, named as in `Committed` and `EffectEvent`. The values are plain JSON, except
+        fields: The record's other fields, named as in `Committed` and `EffectEvent`. The values are plain JSON, except
             for tuple keys. A compacted operation has no `operation` field. An erased record has an `erased` field.
     """
 
     position: int
     kind: str
     at: int
-    facts: dict[str, Any]
+    fields: dict[str, Any]
 
 
 class JobInfo(msgspec.Struct, _Response, frozen=True):

@@ -144,18 +144,18 @@ def discrepancies(
         if entry.position > last:
             break
         on_progress(entry.position - first + 1)
-        facts = entry.facts
+        fields = entry.fields
         expected = _event_of(entry)
         matching = lines.get(entry.position, [])
         for line in matching:
             problem = _compare(line, entry, expected)
             if problem:
                 yield Discrepancy(entry.position, problem, line.path, line.number)
-        is_warning = facts.get("phase") in _WARNING_PHASES or facts.get("error")
-        needs_line = ("phase" in facts or "status" in facts) and (has_info or is_warning)
+        is_warning = fields.get("phase") in _WARNING_PHASES or fields.get("error")
+        needs_line = ("phase" in fields or "status" in fields) and (has_info or is_warning)
         if needs_line and all(line.event != expected for line in matching):
             yield Discrepancy(
-                entry.position, f"missing log line {expected} for {facts.get('op_id') or key_text(facts['key'])}"
+                entry.position, f"missing log line {expected} for {fields.get('op_id') or key_text(fields['key'])}"
             )
     for position in sorted(position for position in lines if not 1 <= position <= head):
         for line in lines[position]:
@@ -163,21 +163,21 @@ def discrepancies(
 
 
 def _event_of(entry: LogEntry) -> str | None:
-    facts = entry.facts
-    if entry.kind == "durability/event" and not facts.keys() & {"value", "erased"}:
+    fields = entry.fields
+    if entry.kind == "durability/event" and not fields.keys() & {"value", "erased"}:
         return EVENTS["expired"]
-    if "status" in facts:
-        return EVENTS["erased" if facts["reason"] == "erased" and "erased" in facts else facts["status"]]
-    return EVENTS.get(facts.get("phase", entry.kind))
+    if "status" in fields:
+        return EVENTS["erased" if fields["reason"] == "erased" and "erased" in fields else fields["status"]]
+    return EVENTS.get(fields.get("phase", entry.kind))
 
 
 def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
     """Describe how a line differs from its record. Return an empty string if it matches or cannot be compared."""
-    if entry.kind in ("pruned", "damaged"):
+    if entry.kind in ("pruned", "corrupt"):
         return ""
     if line.event and line.event != expected:
         return f"the log has {line.event}, but the journal has {expected}"
-    fields = {**entry.facts, "kind": entry.kind}
+    fields = {**entry.fields, "kind": entry.kind}
     if fields.get("erased"):
         fields = {name: value for name, value in fields.items() if value is not None}
     if fields.get("key") is not None:

@@ -41,11 +41,11 @@ def log(
 
 def flatten(entry: LogEntry) -> dict[str, Any]:
     """Convert a log entry to a flat JSON object."""
-    return {"position": entry.position, "kind": entry.kind, "at": entry.at, **entry.facts}
+    return {"position": entry.position, "kind": entry.kind, "at": entry.at, **entry.fields}
 
 
 def _format_entry(entry: LogEntry) -> str:
-    fields = dict(entry.facts)
+    fields = dict(entry.fields)
     words = [f"{entry.position:>8}", format_time(entry.at), entry.kind]
     if entry.kind == "durability/effect":
         words.append(fields.pop("phase"))

@@ -103,10 +103,10 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
 def _print_timeline(entries: list[LogEntry]) -> None:
     rows = []
     for entry in entries:
-        facts, kind = entry.facts, entry.kind.removeprefix("durability/")
-        event = f"job {facts['status']}" if "status" in facts else f"{kind} {facts.get('phase', '')}"
-        details = [f"{name} {format_json(facts[name])}" for name in _DETAILS if facts.get(name) not in (None, "")]
-        details += [f"due {format_time(facts['due_at'])}"] if facts.get("due_at") else []
+        fields, kind = entry.fields, entry.kind.removeprefix("durability/")
+        event = f"job {fields['status']}" if "status" in fields else f"{kind} {fields.get('phase', '')}"
+        details = [f"{name} {format_json(fields[name])}" for name in _DETAILS if fields.get(name) not in (None, "")]
+        details += [f"due {format_time(fields['due_at'])}"] if fields.get("due_at") else []
         rows.append((entry.position, format_time(entry.at), event, "  ".join(details)))
     print_rows(rows)
 

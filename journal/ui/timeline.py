@@ -28,7 +28,7 @@ _TITLES: Final = {
     "durability/step": "Step recorded",
     "durability/event": "Event delivered",
     "expired": "Wait ended",
-    "damaged": "Corrupt record",
+    "corrupt": "Corrupt record",
 }
 _TEXT_FIELDS: Final = ("reason", "error", "problem", "actor", "note")
 _JSON_FIELDS: Final = {"arguments": "arguments", "proof": "result", "result": "result", "value": "value"}
@@ -48,15 +48,15 @@ class Event(msgspec.Struct, frozen=True):
 def events(records: Sequence[LogEntry] | Sequence[EffectEvent]) -> list[Event]:
     """Describe a job's timeline or an effect's history. A call's arguments are shown with its first event."""
     entries = [each if isinstance(each, LogEntry) else _entry(each) for each in records]
-    calls = [entry.facts for entry in entries if entry.kind == "durability/call"]
+    calls = [entry.fields for entry in entries if entry.kind == "durability/call"]
     names = {call["key"]: call.get("effect") or call.get("step") for call in calls}
     arguments = {call["key"]: call["arguments"] for call in calls if call.get("arguments")}
     described = []
     for entry in entries:
         if entry.kind != "durability/call":
-            key = entry.facts.get("key")
-            subject = (names.get(key) or format_key(key)) if key else entry.facts.get("wait")
-            described.append(_event(entry, subject, entry.facts | {"arguments": arguments.pop(key, None)}))
+            key = entry.fields.get("key")
+            subject = (names.get(key) or format_key(key)) if key else entry.fields.get("wait")
+            described.append(_event(entry, subject, entry.fields | {"arguments": arguments.pop(key, None)}))
     return described
 
 
@@ -64,19 +64,19 @@ def _entry(event: EffectEvent) -> LogEntry:
     return LogEntry(event.position, "durability/effect", event.at, msgspec.structs.asdict(event) | {"key": None})
 
 
-def _event(entry: LogEntry, subject: str | None, facts: dict[str, Any]) -> Event:
-    state = facts.get("status") or facts.get("phase") or entry.kind
-    if state == "durability/event" and "value" not in facts:
+def _event(entry: LogEntry, subject: str | None, fields: dict[str, Any]) -> Event:
+    state = fields.get("status") or fields.get("phase") or entry.kind
+    if state == "durability/event" and "value" not in fields:
         state = "expired"
-    title = _TITLES.get(state, state).format_map(facts)
-    fields = {name: facts[name] for name in _TEXT_FIELDS if facts.get(name)}
-    if facts.get("via") == "resolve":
+    title = _TITLES.get(state, state).format_map(fields)
+    shown = {name: fields[name] for name in _TEXT_FIELDS if fields.get(name)}
+    if fields.get("via") == "resolve":
         title = f"Resolved as {'not performed' if state == 'failed' else state}"
-    elif facts.get("via") == "reconcile" and state != "uncertain":  # An effect without a lookup also has this value.
-        fields["via"] = "reconcile"
-    if facts.get("due_at"):
-        fields["until"] = format_time(facts["due_at"])
+    elif fields.get("via") == "reconcile" and state != "uncertain":  # An effect without a lookup also has this value.
+        shown["via"] = "reconcile"
+    if fields.get("due_at"):
+        shown["until"] = format_time(fields["due_at"])
     for name, label in _JSON_FIELDS.items():
-        if facts.get(name) is not None:
-            fields[label] = msgspec.json.format(msgspec.json.encode(facts[name]), indent=0).decode()
-    return Event(entry.position, entry.at, state, title, subject, fields)
+        if fields.get(name) is not None:
+            shown[label] = msgspec.json.format(msgspec.json.encode(fields[name]), indent=0).decode()
+    return Event(entry.position, entry.at, state, title, subject, shown)

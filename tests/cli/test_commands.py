@@ -47,7 +47,7 @@ def test_effects_lists_valid_rows_before_reporting_corruption(path: Path) -> Non
         assert "message-1" in found.stdout or "accepted" in found.stdout
         assert "'charge'" in found.stderr
     (record,) = run_json("effects", path, "--unfinished")
-    assert (record["key"], record["position"], record["reason"]) == ("charge", 6, "damaged")
+    assert (record["key"], record["position"], record["reason"]) == ("charge", 6, "corrupt")
     assert "1970" not in run("effects", path, "--unfinished").stdout
 
 

@@ -427,7 +427,7 @@ def test_paging_past_corrupt_effect_raises(corrupt_journal: Journal) -> None:
 def test_unfinished_includes_corrupt_effect(corrupt_journal: Journal) -> None:
     bad, fine = corrupt_journal.unfinished()
 
-    assert (bad.key, bad.phase, bad.reason) == ("bad-open", "intent", "damaged")
+    assert (bad.key, bad.phase, bad.reason) == ("bad-open", "intent", "corrupt")
     assert bad.error
     assert (bad.guarantee, bad.attempts, bad.first_at, bad.last_at, bad.proof, bad.owner) == ("", 0, 0, 0, None, "")
     with pytest.raises(CorruptRecordError) as caught:

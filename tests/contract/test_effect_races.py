@@ -129,7 +129,7 @@ def test_invalid_record_with_a_valid_checksum_is_reported_as_corrupt(j: Any) -> 
     for read in (lambda: j.history("k"), lambda: list(j.read())):
         with pytest.raises(CorruptRecordError):
             read()
-    assert list(j.log())[2].kind == "damaged"
+    assert list(j.log())[2].kind == "corrupt"
 
 
 def test_effect_cannot_be_cleared_during_reconcile(j: Journal) -> None:
@@ -218,7 +218,7 @@ def test_intent_is_not_committed_ahead_of_an_iterator(j: Journal) -> None:
 
     j.recover(intents=lambda c: containers[c.op_id]([Intent(c.op_id, Stub("id"))]))
 
-    assert [entry.facts["key"] for entry in j.log(after=3)] == list("aabbcc")
+    assert [entry.fields["key"] for entry in j.log(after=3)] == list("aabbcc")
 
 
 def test_corrupt_mark_of_a_passed_effect_does_not_stop_recovery(j: Any) -> None:

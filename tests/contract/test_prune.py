@@ -114,7 +114,7 @@ def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
 @pytest.mark.parametrize("key", ["quote", "x" * 600], ids=["short", "long"])
 def test_pruned_step_loses_its_result_and_never_runs_again(j: Journal, clock: Clock, key: str) -> None:
     j.step(key, lambda: "secret")
-    assert [(entry.kind, entry.facts) for entry in j.log()] == [("durability/step", {"key": key, "value": "secret"})]
+    assert [(entry.kind, entry.fields) for entry in j.log()] == [("durability/step", {"key": key, "value": "secret"})]
     body = unused()
 
     assert j.prune_effects(settled_before=clock.now + 1) == 1
@@ -122,7 +122,7 @@ def test_pruned_step_loses_its_result_and_never_runs_again(j: Journal, clock: Cl
     with pytest.raises(EffectPrunedError):
         j.step(key, body)
     assert (body.count, j.stats().steps) == (0, 0)
-    assert [(entry.kind, entry.facts) for entry in j.log()] == [("pruned", {"first": 1})]
+    assert [(entry.kind, entry.fields) for entry in j.log()] == [("pruned", {"first": 1})]
     assert j.run_effect(key, lambda: "separate key space") == "separate key space"
     assert list(j.verify()) == []
 

@@ -182,7 +182,7 @@ def test_log_returns_every_record(j: Journal) -> None:
         "durability/step",
         "reset",
     ]
-    assert [entry.facts["operation"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
+    assert [entry.fields["operation"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
     assert list(j.log(after=3, limit=2)) == found[3:5]
     with pytest.raises(InvalidCursorError):
         j.log(after=9)

@@ -73,7 +73,7 @@ def interrupt_compaction(j: Journal, floor: int, through: int) -> None:
 
 
 def payloads(j: Journal) -> list[int]:
-    return [entry.position for entry in j.log() if "operation" in entry.facts]
+    return [entry.position for entry in j.log() if "operation" in entry.fields]
 
 
 def clear_state_cache(j: Journal) -> None:
@@ -116,7 +116,7 @@ def test_corrupt_operation_of_earlier_epoch_is_skipped(j: Journal, corrupt: Corr
     assert [committed.position for committed in j.read()] == [5]
     j.compact("s", 4)
     assert payloads(j) == [5]
-    assert [entry.position for entry in j.log() if entry.kind == "damaged"] == [2]
+    assert [entry.position for entry in j.log() if entry.kind == "corrupt"] == [2]
 
 
 @pytest.mark.parametrize("payload", [b"", b"{"])

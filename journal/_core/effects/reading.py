@@ -98,7 +98,7 @@ def effect_pages(reader: Reader, phase: Any, prefix: Any, after: Any, limit: Any
 
 
 def unfinished_pages(reader: Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
-    """Iterate over open and failed effects. A corrupt one is listed with the reason `damaged` if its key is known."""
+    """Iterate over open and failed effects. A corrupt one is listed with the reason `corrupt` if its key is known."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
     return _record_pages(pages, None, math.inf, list_corrupt=True)
 
@@ -117,7 +117,7 @@ def _record_pages(
                     failure = failure or error
                     continue
                 key, label = decode_key(effect_key_of(row)), "intent" if row.key.startswith(OPEN) else "failed"
-                found = EffectRecord(key, "", label, 0, 0, 0, None, None, "damaged", error.reason, "", row.position)
+                found = EffectRecord(key, "", label, 0, 0, 0, None, None, "corrupt", error.reason, "", row.position)
             if found is not None and phase in (None, found.phase):
                 records.append(found)
                 if not (left := left - 1):

@@ -42,7 +42,7 @@ _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
 
 
 def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]]:
-    """Iterate over all records. A corrupt one has the kind `damaged`."""
+    """Iterate over all records. A corrupt one has the kind `corrupt`."""
 
     def pages(after: int, left: float) -> Iterator[list[LogEntry]]:
         while left and (rows := reader.read_log(after, int(min(left, PAGE_RECORDS)))):
@@ -59,7 +59,7 @@ def log_entry(row: Row) -> LogEntry:
             return _decode_log_entry(row)
         except (ValueError, msgspec.DecodeError, CorruptRecordError):
             pass
-    return LogEntry(row.position, "damaged", 0, {"problem": row.problem or "its key or value cannot be decoded"})
+    return LogEntry(row.position, "corrupt", 0, {"problem": row.problem or "its key or value cannot be decoded"})
 
 
 def _decode_log_entry(row: Row) -> LogEntry:

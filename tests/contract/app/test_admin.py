@@ -50,7 +50,7 @@ def test_failure_needs_an_operator_only_while_its_job_is_parked(mailer: Mailer) 
     for action in (mailer.admin.retry, mailer.admin.cancel):
         assert action("fulfil", "a", **BY)
         assert not mailer.admin.status().needs_operator
-    retried, cancelled = (entry.facts for entry in mailer.admin.job("fulfil", "a").timeline[-2:])
+    retried, cancelled = (entry.fields for entry in mailer.admin.job("fulfil", "a").timeline[-2:])
     assert (retried["actor"], retried["note"]) == (cancelled["actor"], cancelled["reason"]) == ("ann", "ticket 7")
 
 

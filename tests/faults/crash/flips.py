@@ -112,7 +112,7 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
 
 def readable(records: list[EffectRecord]) -> Iterator[EffectRecord]:
     """Yield the valid records, then raise if any were corrupt, as `Journal.effects` does."""
-    corrupt = [record for record in records if record.reason == "damaged"]
+    corrupt = [record for record in records if record.reason == "corrupt"]
     yield from (record for record in records if record not in corrupt)
     for record in corrupt:
         raise CorruptRecordError(record.position, str(record.error), record.key)

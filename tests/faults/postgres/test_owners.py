@@ -40,7 +40,7 @@ add chain inet partition outgoing { type filter hook output priority 0; policy d
 
 
 def late_events(j: Journal) -> dict[Any, str]:
-    return {entry.facts["key"]: entry.facts["reason"] for entry in j.log() if entry.facts.get("phase") == "late"}
+    return {entry.fields["key"]: entry.fields["reason"] for entry in j.log() if entry.fields.get("phase") == "late"}
 
 
 @pytest.mark.parametrize("fault", ["suspended", "killed", "cut-off"])

@@ -94,7 +94,7 @@ class JournalPair:
             if record.last_at < before and record.key not in kept | self.pruned
         }
         steps = {
-            entry.facts["key"] for entry in self.other.log() if entry.kind == "durability/step" and entry.at < before
+            entry.fields["key"] for entry in self.other.log() if entry.kind == "durability/step" and entry.at < before
         }
         count = self.one.prune_effects(settled_before=before, keep=lambda record: record.key in kept)
         assert count == len(due) + len(steps - self.pruned_steps)
@@ -133,7 +133,7 @@ class JournalPair:
         kinds = {entry.position: entry.kind for entry in self.other.log()}
         covered: list[int] = []
         for entry in self.one.log():
-            covered += range(entry.facts.get("first", entry.position), entry.position + 1)
+            covered += range(entry.fields.get("first", entry.position), entry.position + 1)
             assert entry.kind in ("pruned", kinds[entry.position])
         assert covered == list(kinds)
 

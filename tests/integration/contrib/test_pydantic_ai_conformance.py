@@ -53,9 +53,9 @@ class Engine:
     def units(self) -> list[tuple[Any, Any]]:
         """Return the key and result of each step and effect, in log order."""
         return [
-            (entry.facts["key"], entry.facts.get("proof") or entry.facts["value"])
+            (entry.fields["key"], entry.fields.get("proof") or entry.fields["value"])
             for entry in self.app.journal.log()
-            if entry.kind == "durability/step" or entry.facts.get("phase") == "accepted"
+            if entry.kind == "durability/step" or entry.fields.get("phase") == "accepted"
         ]
 
     def copy(self, key: Any, result: Any) -> None:

@@ -27,8 +27,8 @@ def check_pages_and_actions(app: App) -> None:
             assert text in client.get(path).raise_for_status().text, path
         for action, status in (("retry", "pending"), ("cancel", "cancelled")):
             assert "ticket 12" in client.post(POISON, data=form(app, action), follow_redirects=True).text
-            facts = Admin(app.journal).job("fulfil", "poison").timeline[-1].facts
-            assert (facts["status"], facts["actor"]) == (status, "ana")
+            fields = Admin(app.journal).job("fulfil", "poison").timeline[-1].fields
+            assert (fields["status"], fields["actor"]) == (status, "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
             client.post(LOST, data=form(app, action, result='"message-2"'), follow_redirects=True).raise_for_status()
             event = app.journal.history(LOST_KEY)[-1]

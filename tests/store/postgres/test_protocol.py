@@ -279,7 +279,7 @@ def test_lost_intent_is_written_again_with_its_success(open_journal: Open, postg
     j = open_journal()
 
     assert j.effect("k", run=lambda: sql(postgres_url, "TRUNCATE log, map")) == Accepted([], "run")
-    assert [entry.facts["phase"] for entry in j.log()] == phases(j, "k") == ["intent", "accepted"]
+    assert [entry.fields["phase"] for entry in j.log()] == phases(j, "k") == ["intent", "accepted"]
 
 
 @pytest.mark.parametrize("first_call", ["load", "append"])
