@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from hashlib import sha256
-from typing import Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -40,6 +40,12 @@ from journal.errors import CorruptRecordError
 from journal.values import Finding
 
 T = TypeVar("T")
+if TYPE_CHECKING:
+    import typing_extensions  # typing.TypeVar accepts a default only from Python 3.13
+
+    Record_co = typing_extensions.TypeVar("Record_co", covariant=True, default=Any)
+else:
+    Record_co = TypeVar("Record_co", covariant=True)
 
 # Data tables.
 META: Final = b"\x01"
@@ -129,12 +135,15 @@ pack_u64: Final = struct.Struct(">Q").pack
 encode: Final = msgspec.msgpack.Encoder().encode
 
 
-class Row(msgspec.Struct, frozen=True, gc=False):
+class Row(msgspec.Struct, Generic[Record_co], frozen=True, gc=False):
     """A row, or a record of the log (with an empty key).
+
+    A `Reader` returns rows of any record type. Annotate them with the type that the table holds, as in
+    `Row[EffectEntry]`.
 
     Attributes:
         position: For an index row, the position of its record. For a data row, the log's head after it was written.
-        record: The `LogRecord` of an index row.
+        record: The `LogRecord` of an index row. It is `None` in a data row, and if `problem` is set.
         value: The content of a data row. In `STREAMS`, the sequence as 8 big-endian bytes. For a job that has no
             record yet, its operation's JSON if that was read.
         problem: Why the row or its record is corrupt. If the row itself is corrupt, `position` is 0 and `key` is
@@ -143,7 +152,7 @@ class Row(msgspec.Struct, frozen=True, gc=False):
 
     key: bytes
     position: int
-    record: Any = None
+    record: Record_co = None  # type: ignore[assignment]  # callers check `problem` first
     value: bytes = b""
     problem: str | None = None
 

@@ -69,7 +69,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> Decision:
     return Decision(decide)
 
 
-def _is_lost(reader: Reader, state: Row | None, intent: EffectEntry) -> bool:
+def _is_lost(reader: Reader, state: Row[EffectEntry] | None, intent: EffectEntry) -> bool:
     """Return whether `intent` is missing from the log, and the effect appears new or failed and so could run again."""
     events = read_events(reader, state) if state else []
     return phase_of(state) in ("none", "failed") and all(row.record != intent for row in events)

@@ -103,9 +103,9 @@ def restart(last: EffectEntry, position: int, first: EffectEntry) -> EffectEntry
     )
 
 
-def follow(state: Row, phase: Phase, at: int, via: Via | None = None, **fields: Any) -> EffectEntry:
+def follow(state: Row[EffectEntry], phase: Phase, at: int, via: Via | None = None, **fields: Any) -> EffectEntry:
     """Build the next event after `state`, with the given `phase` and `fields`. For an intent, use `restart`."""
-    last: EffectEntry = state.record
+    last = state.record
     check_transition(last.phase, phase, last.guarantee, via)
     if phase is RELEASED or phase is FAILED:
         fields.update(grace=last.grace, not_after=last.not_after, started_at=last.started_at or last.at)
@@ -125,9 +125,9 @@ def follow(state: Row, phase: Phase, at: int, via: Via | None = None, **fields: 
     )
 
 
-def accept(started: Row, at: int, proof: bytes) -> EffectEntry:
+def accept(started: Row[EffectEntry], at: int, proof: bytes) -> EffectEntry:
     """Build the `ACCEPTED` event for a successful run of the intent `started`. This is a faster form of `follow`."""
-    intent: EffectEntry = started.record
+    intent = started.record
     return msgspec.structs.replace(
         intent,
         phase=ACCEPTED,
@@ -141,7 +141,9 @@ def accept(started: Row, at: int, proof: bytes) -> EffectEntry:
     )
 
 
-def advance(state: Row | None, entries: Sequence[EffectEntry], space_class: SpaceClass = SpaceClass.NEW_WORK) -> Write:
+def advance(
+    state: Row[EffectEntry] | None, entries: Sequence[EffectEntry], space_class: SpaceClass = SpaceClass.NEW_WORK
+) -> Write:
     """Return a write that appends one effect's `entries`, and conflicts unless `state` is still its last event."""
     if state is None:
         closed, pruned, opened = row_keys(entries[0].key)
@@ -161,7 +163,7 @@ def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     return closed, PRUNED + sha256(closed).digest()[:DIGEST_BYTES], OPEN + name
 
 
-def read_state(reader: Reader, encoded_key: bytes) -> Row | None:
+def read_state(reader: Reader, encoded_key: bytes) -> Row[EffectEntry] | None:
     """Read a key's state.
 
     Raises:
@@ -174,7 +176,7 @@ def read_state(reader: Reader, encoded_key: bytes) -> Row | None:
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[Row | None], encoded_key: bytes) -> Row | None:
+def pick_state(rows: Sequence[Row | None], encoded_key: bytes) -> Row[EffectEntry] | None:
     """Return the row of an effect's last event, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.
@@ -190,7 +192,7 @@ def phase_prefix(phase: Phase) -> bytes:
     return OPEN if phase is INTENT else PHASES + bytes([phase])
 
 
-def scan_phases(reader: Reader, *phases: Phase) -> Iterator[Row]:
+def scan_phases(reader: Reader, *phases: Phase) -> Iterator[Row[EffectEntry]]:
     """Yield the states of all effects in the given phases, corrupt ones included."""
     for phase in phases:
         yield from scan_all(reader, phase_prefix(phase))
@@ -206,13 +208,13 @@ def is_permanent(entry: EffectEntry) -> bool:
     return entry.via is VIA_RUN and entry.reason == "permanent"
 
 
-def phase_of(state: Row | None) -> str:
+def phase_of(state: Row[EffectEntry] | None) -> str:
     """Return the public name of a state's phase, or "none"."""
-    phase: Phase = CLEARED if state is None else state.record.phase
+    phase = CLEARED if state is None else state.record.phase
     return {CLEARED: "none", RELEASED: "intent"}.get(phase, phase.label)
 
 
-def record_of(state: Row | None) -> EffectRecord | None:
+def record_of(state: Row[EffectEntry] | None) -> EffectRecord | None:
     """Return the public form of a state, or `None` if the key is new."""
     if state is None or state.record.phase is CLEARED:
         return None
@@ -233,9 +235,9 @@ def record_of(state: Row | None) -> EffectRecord | None:
     )
 
 
-def event_of(row: Row) -> EffectEvent:
+def event_of(row: Row[EffectEntry]) -> EffectEvent:
     """Return the public form of an event. Raise `CorruptRecordError` if its key or proof does not decode."""
-    entry: EffectEntry = row.record
+    entry = row.record
     key: Key | None = None
     try:
         key = decode_key(entry.key)
@@ -257,13 +259,13 @@ def event_of(row: Row) -> EffectEvent:
     )
 
 
-def read_effect(reader: Reader, encoded_key: bytes) -> Row | None:
+def read_effect(reader: Reader, encoded_key: bytes) -> Row[EffectEntry] | None:
     """Read an effect's state, or `None` if it is new or pruned."""
     closed, _, opened = reader.get(row_keys(encoded_key))
     return closed or opened
 
 
-def is_open(state: Row | None) -> bool:
+def is_open(state: Row[EffectEntry] | None) -> bool:
     """Return whether an effect may have happened and has no final outcome."""
     if state is None or state.record.phase in (*SETTLED, CLEARED):
         return False

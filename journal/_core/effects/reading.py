@@ -59,7 +59,7 @@ def history(reader: Reader, key: Any) -> list[EffectEvent]:
     return [event_of(row) for row in sorted(rows, key=attrgetter("position"))]
 
 
-def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row]:
+def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row[EffectEntry]]:
     while (state := read_state(reader, encoded_key)) is not None:
         try:
             return read_events(reader, state)
@@ -69,13 +69,13 @@ def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row]:
     return []
 
 
-def read_late_events(reader: Reader, encoded_key: bytes | None = None) -> list[Row]:
+def read_late_events(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
     """Read the `late` events of one key, or of all keys. Corrupt rows are left to `verify`."""
     prefix = LATE_OUTCOMES if encoded_key is None else LATE_OUTCOMES + digest(encoded_key)
     return [row for row in scan_all(reader, prefix) if row.problem is None]
 
 
-def read_events(reader: Reader, state: Row) -> list[Row]:
+def read_events(reader: Reader, state: Row[EffectEntry]) -> list[Row[EffectEntry]]:
     """Read an effect's events, from the given one back to the first."""
     rows, key = [state], state.record.key
     while position := superseded(rows[-1].position, rows[-1].record):
@@ -104,7 +104,7 @@ def unfinished_pages(reader: Reader, prefix: Any) -> Iterator[list[EffectRecord]
 
 
 def _record_pages(
-    pages: Iterator[list[Row]], phase: str | None, left: float, *, list_corrupt: bool
+    pages: Iterator[list[Row[EffectEntry]]], phase: str | None, left: float, *, list_corrupt: bool
 ) -> Iterator[list[EffectRecord]]:
     failure = None
     while left and (rows := next(pages, None)) is not None:
@@ -128,7 +128,7 @@ def _record_pages(
         raise failure
 
 
-def checked_record(row: Row) -> EffectRecord | None:
+def checked_record(row: Row[EffectEntry]) -> EffectRecord | None:
     """Return the record for a scanned row. Raise `CorruptRecordError`, with the key if known, if it is corrupt."""
     if row.problem is not None:
         key = effect_key_of(row)
@@ -136,19 +136,21 @@ def checked_record(row: Row) -> EffectRecord | None:
     return record_of(row)
 
 
-def effect_key_of(row: Row) -> bytes:
+def effect_key_of(row: Row[EffectEntry]) -> bytes:
     """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
     if row.problem is None:
-        return bytes(row.record.key)
+        return row.record.key
     name = row.key[2 if row.key.startswith(PHASES) else 1 :]
     return name if row.position and len(name) <= NAME_BYTES_MAX else b""
 
 
-def _scan_effects(reader: Reader, tables: Sequence[bytes], prefix: bytes, after: bytes) -> Iterator[list[Row]]:
+def _scan_effects(
+    reader: Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
+) -> Iterator[list[Row[EffectEntry]]]:
     """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
     start = max(prefix, after)[:NAME_BYTES_MAX]
     end = prefix_end(prefix[:NAME_BYTES_MAX]) if prefix else b"\xff" * (NAME_BYTES_MAX + 1)
-    rows: dict[bytes, Row] = {}
+    rows: dict[bytes, Row[EffectEntry]] = {}
     while start < end:
         stop = end
         for table in tables:

@@ -20,7 +20,7 @@ from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
 from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import ERASED_PREFIX, OperationRecord, is_erased
+from journal._records import ERASED_PREFIX, CompactionRecord, OperationRecord, ResetRecord, is_erased
 from journal._store import (
     DIGEST_BYTES,
     EPOCHS,
@@ -175,7 +175,7 @@ def _commit_checked(
         loaded = yield from snapshots.Projector(hooks, stream).catch_up()
 
 
-def _cache_epoch(hooks: Hooks, stream: str, row: Row | None) -> Epoch:
+def _cache_epoch(hooks: Hooks, stream: str, row: Row[CompactionRecord | ResetRecord] | None) -> Epoch:
     epoch = epoch_of(row)
     if row is not None:
         if len(hooks.epochs) >= EPOCHS_CACHED_MAX:
@@ -184,9 +184,9 @@ def _cache_epoch(hooks: Hooks, stream: str, row: Row | None) -> Epoch:
     return epoch
 
 
-def _answer_repeat(schema: Schema, row: Row, epoch: Epoch, actor: str, draft: _Draft) -> _Result:
+def _answer_repeat(schema: Schema, row: Row[OperationRecord], epoch: Epoch, actor: str, draft: _Draft) -> _Result:
     """Return the earlier commit of a repeated op_id. Raise `IdentityConflictError` if the content or actor differs."""
-    record: OperationRecord = row.record
+    record = row.record
     payload, value = draft
     identity = (record.stream, record.sequence, row.position, record.op_id, record.actor)
     envelope = Committed(*identity, record.at, record.payload, repeated=True, epoch=record.epoch)

@@ -71,7 +71,7 @@ def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], 
     return encode(OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0]))
 
 
-def first_page(reader: Reader) -> list[Row]:
+def first_page(reader: Reader) -> list[Row[None]]:
     """Read the oldest waiting entries. Corrupt rows are left to `verify`."""
     return [row for row in reader.scan(OUTBOX, prefix_end(OUTBOX), PAGE_RECORDS) if row.problem is None]
 

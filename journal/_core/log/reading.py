@@ -82,7 +82,7 @@ def streams(reader: Reader) -> list[str]:
     return [_stream_name(reader, row) for row in scan_all(reader, STREAMS)]
 
 
-def _stream_name(reader: Reader, row: Row) -> str:
+def _stream_name(reader: Reader, row: Row[None]) -> str:
     name = row.key[1:].decode(errors="replace")
     # The name in a corrupt row is still right if there are operations under it.
     is_too_long = len(name.encode()) > STREAM_BYTES_MAX

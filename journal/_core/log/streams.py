@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from journal._records import ResetRecord
+from journal._records import CompactionRecord, ResetRecord
 from journal._store import EPOCHS, STREAMS, Reader, Row, scan_all
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError
 
@@ -32,7 +32,7 @@ class Epoch(msgspec.Struct, frozen=True, gc=False):
 FIRST_EPOCH: Final = Epoch()
 
 
-def epoch_of(row: Row | None) -> Epoch:
+def epoch_of(row: Row[CompactionRecord | ResetRecord] | None) -> Epoch:
     """Return the epoch that a stream's `EPOCHS` row describes, or `FIRST_EPOCH` if there is no row."""
     if row is None:
         return FIRST_EPOCH
@@ -46,7 +46,7 @@ def epoch_of(row: Row | None) -> Epoch:
     )
 
 
-def sequence_of(row: Row | None) -> int:
+def sequence_of(row: Row[None] | None) -> int:
     """Return the last sequence number from a stream's `STREAMS` row, or 0 if there is no row."""
     return 0 if row is None else int.from_bytes(row.value)
 

@@ -34,6 +34,7 @@ from journal._records import (
     CompactionRecord,
     DeletionRow,
     LogRecord,
+    OperationRecord,
     ResetRecord,
 )
 from journal._store import (
@@ -127,7 +128,7 @@ class _Compaction(msgspec.Struct, frozen=True):
         fits_reserve = state is None or len(state.json) <= PROOF_BYTES_MAX
         return Write({}, [record], rows, SpaceClass.CLEANUP if fits_reserve else SpaceClass.NEW_WORK)
 
-    def _passed_rows(self, reader: Reader) -> Iterator[tuple[int, Row]]:
+    def _passed_rows(self, reader: Reader) -> Iterator[tuple[int, Row[None]]]:
         for row in scan_all(reader, PASSED):
             if row.problem is not None:
                 raise CorruptRecordError(None, row.problem)
@@ -146,7 +147,7 @@ class _Compaction(msgspec.Struct, frozen=True):
                 )
                 self._reject(reader, reason, saved.cursor, f"past_cursors=[{saved.name!r}]", cursor=saved.name)
 
-    def _check_effects(self, reader: Reader, epoch: Epoch, passed: list[tuple[int, Row]]) -> None:
+    def _check_effects(self, reader: Reader, epoch: Epoch, passed: list[tuple[int, Row[None]]]) -> None:
         links = list(self._unsettled_effects(reader, epoch))
         links += [(position, row.value, "was passed; recover the operation again") for position, row in passed]
         for position, encoded_key, problem in sorted(links):
@@ -159,14 +160,18 @@ class _Compaction(msgspec.Struct, frozen=True):
     def _unsettled_effects(self, reader: Reader, epoch: Epoch) -> Iterator[tuple[int, bytes, str]]:
         """Yield `(operation position, encoded key, error text)` for each effect that may prevent a compaction."""
         for row in scan_phases(reader, INTENT, FAILED, UNCERTAIN):
-            entry, encoded_key = row.record, effect_key_of(row)
-            is_uncertain = entry is not None and entry.phase is UNCERTAIN
-            if encoded_key in self.past_effects or (is_uncertain and entry.via is VIA_RESOLVE):
+            encoded_key = effect_key_of(row)
+            if encoded_key in self.past_effects:
                 continue
-            if entry is not None and is_permanent(entry):
-                continue
-            problem = "is uncertain; resolve it" if is_uncertain else "is unfinished; recover, resolve or clear it"
-            if entry is not None:
+            problem = "is unfinished; recover, resolve or clear it"
+            if row.problem is None:
+                entry = row.record
+                if entry.phase is UNCERTAIN:
+                    if entry.via is VIA_RESOLVE:
+                        continue
+                    problem = "is uncertain; resolve it"
+                if is_permanent(entry):
+                    continue
                 yield entry.operation, encoded_key, problem
             match decode_key(encoded_key) if encoded_key else None:
                 case (str(stream), int(number), str(op_id), *_):  # from `Committed.effect_key`
@@ -208,7 +213,7 @@ def _read_deletion(reader: Reader, stream: str) -> DeletionRow | None:
 def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
     """Replace the payloads of a stream's compacted operations with fingerprints, a batch per transaction."""
 
-    def strip(rows: list[Row]) -> list[tuple[int, LogRecord]]:
+    def strip(rows: list[Row[OperationRecord]]) -> list[tuple[int, LogRecord]]:
         return [
             (row.position, replace(row.record, payload=b"", fingerprint=schema.stored_fingerprint(row.record.payload)))
             for row in rows
@@ -232,7 +237,9 @@ def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
             count = max(1, count // 8)
 
 
-def _read_droppable(stream: str, left: DeletionRow, count: int, reader: Reader) -> tuple[list[Row], int]:
+def _read_droppable(
+    stream: str, left: DeletionRow, count: int, reader: Reader
+) -> tuple[list[Row[OperationRecord]], int]:
     """Read up to `count` operations in the range `left`. Return `(rows that have a payload, last position read)`."""
     epoch = read_epoch(reader, stream)
     if left.through > max(epoch.start, epoch.floor):

@@ -18,6 +18,7 @@ from journal._records import (
     CompactionRecord,
     EffectEntry,
     JobRecord,
+    LogRecord,
     OperationRecord,
     PrunedRecord,
     ResetRecord,
@@ -52,7 +53,7 @@ def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]
     return pages(check_int(after, "cursor"), check_limit(limit))
 
 
-def log_entry(row: Row) -> LogEntry:
+def log_entry(row: Row[LogRecord]) -> LogEntry:
     """Return the public form of a record."""
     if row.problem is None:
         try:
@@ -62,10 +63,10 @@ def log_entry(row: Row) -> LogEntry:
     return LogEntry(row.position, "corrupt", 0, {"problem": row.problem or "its key or value cannot be decoded"})
 
 
-def _decode_log_entry(row: Row) -> LogEntry:
+def _decode_log_entry(row: Row[LogRecord]) -> LogEntry:
     stored = row.record
     if isinstance(stored, EffectEntry):
-        fields = msgspec.structs.asdict(event_of(row))
+        fields = msgspec.structs.asdict(event_of(Row(row.key, row.position, stored)))
         del fields["position"], fields["at"]
     elif isinstance(stored, AppRecord):
         fields = describe(stored, with_content=True)

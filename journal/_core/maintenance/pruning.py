@@ -13,6 +13,7 @@ from journal._core.validation import check_function, check_time
 from journal._records import (
     ACCEPTED,
     CLEARED,
+    EffectEntry,
     PrunedRecord,
     StepRecord,
 )
@@ -31,9 +32,9 @@ from journal._store import (
 )
 from journal.errors import CorruptRecordError, JournalFullError
 
+_Prunable = Row[EffectEntry] | Row[StepRecord]
+
 PRUNE_KEYS_MAX: Final = 128
-
-
 PRUNE_EVENTS_MAX: Final = 1_024
 
 
@@ -58,7 +59,7 @@ def prune_effects(ctx: Context, settled_before: Any, keep: Any) -> Steps[int]:
     return count
 
 
-def _may_prune(row: Row, keep: Any) -> Steps[bool]:
+def _may_prune(row: _Prunable, keep: Any) -> Steps[bool]:
     if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
         return True
     if row.record.phase is not ACCEPTED:
@@ -73,7 +74,7 @@ def _may_prune(row: Row, keep: Any) -> Steps[bool]:
         raise CallbackError(error) from error
 
 
-def _prune(states: list[Row], at: int) -> Steps[int]:
+def _prune(states: list[_Prunable], at: int) -> Steps[int]:
     """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
 
     Return the number of results that were removed.
@@ -93,7 +94,7 @@ def _prune(states: list[Row], at: int) -> Steps[int]:
     return count
 
 
-def _decide_prune(states: list[Row], at: int, space_class: SpaceClass, reader: Reader, _: object) -> Write:
+def _decide_prune(states: list[_Prunable], at: int, space_class: SpaceClass, reader: Reader, _: object) -> Write:
     """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
 
     A state is skipped if it has changed, is corrupt, or is needed by an unfinished job.
@@ -110,7 +111,9 @@ def _decide_prune(states: list[Row], at: int, space_class: SpaceClass, reader: R
         try:
             if job_reading.is_needed(reader, state.record):
                 continue
-            events = effect_reading.read_events(reader, state)
+            events: list[_Prunable] = [state]
+            if isinstance(state.record, EffectEntry):
+                events = list(effect_reading.read_events(reader, state))
         except CorruptRecordError:
             continue
         if state.key.startswith(EFFECTS):

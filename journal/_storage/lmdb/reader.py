@@ -182,7 +182,8 @@ class Snapshot(msgspec.Struct):
 
     def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[Row]:
         """Convert checked rows to `Row` objects and fetch their records. Stop after `bytes_max` bytes of records."""
-        rows, get = [], self.txn.get
+        rows: list[Row] = []
+        get = self.txn.get
         for key, value in items:
             position = from_bytes(value[:8])
             if not value or key[0] not in _RECORD_TABLES:
