@@ -1,1 +1,31 @@
-"""Operations, streams and their state."""
+"""Streams of operations: appending them, reading them and computing their state.
+
+An operation is an `OperationRecord` in the log. These index tables of `journal._store` follow from the log:
+
+    IDENTITIES  each operation, by stream, epoch and op_id
+    STREAMS     the last sequence of each stream
+    EPOCHS      the last reset or compaction of each stream that has had one
+
+These data tables are written explicitly:
+
+    SNAPSHOTS   a stream's state at some sequence; only a cache until the stream is compacted
+    CURSORS     the positions that readers have saved, which hold back compaction
+    DELETIONS   the payloads that a compaction still has to drop
+    OUTBOX      operations that an application's transaction has committed, and that are not in the log yet
+    REFUSED     entries of `OUTBOX` that could not be appended
+
+Consider `append("orders", order, op_id="7")`:
+
+1. `schemas` encodes the order, and `append` commits it. The write requires that the operation has no row in
+   `IDENTITIES`, and that the stream's row in `EPOCHS` is unchanged. The store assigns the position and the sequence, and
+   updates `IDENTITIES` and `STREAMS`.
+2. If the row exists, nothing is written. An equal operation gets the first result, and any other is a conflict.
+3. `hooks` runs `validate`, `authorize` and the reducer as part of the same commit. From time to time, `snapshots` adds
+   the new state to it, in `SNAPSHOTS`.
+4. `reading` returns the operation while its epoch is current. `load` applies it to the snapshot, if that is older.
+5. A reader saves its position in `CURSORS`. Once all readers have passed the operation, `compact` may record a new floor
+   in `EPOCHS` and drop the payload, by way of `DELETIONS`. The row in `IDENTITIES` stays, so step 2 still applies.
+
+`enqueue` puts an operation into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
+same commit, or moves the entry to `REFUSED`. `streams` derives a stream's epoch, floor and sequence from its rows.
+"""
