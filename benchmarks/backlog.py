@@ -15,21 +15,8 @@ from statistics import median
 import psutil
 from msgspec.structs import replace
 
+from benchmarks import measure
 from benchmarks.jobs import SLEEP_SECONDS, Service
-from benchmarks.measure import (
-    RATIO_COLUMNS,
-    Options,
-    at_least,
-    at_most,
-    cpu_seconds,
-    flush_time,
-    in_rounds,
-    installed_version,
-    print_table,
-    ratios,
-    spread,
-    throughput,
-)
 from benchmarks.workloads import THREADS
 from journal._core.jobs.changes import save_cursor
 from journal._core.jobs.reading import find_job, key_of, read_calls
@@ -88,24 +75,30 @@ def _measure_worker(path: Path, seconds: float) -> tuple[float, ...]:
     with closing(service.app), service.app.worker(), ThreadPoolExecutor(THREADS) as pool:
         service.complete(str(started))
         startup = time.perf_counter() - started
-        rates = [throughput(pool, service.complete, callers, seconds) for callers in (1, THREADS)]
+        rates = [measure.throughput(pool, service.complete, callers, seconds) for callers in (1, THREADS)]
         memory = psutil.Process().memory_info()
     return startup * 1000, memory.rss / 1e6, (memory.rss - getattr(memory, "shared", 0)) / 1e6, *rates
 
 
 def _row(name: str, small: list[float], large: list[float], verdict: Callable[[float], str]) -> list[str]:
-    ratio = ratios(large, small)
-    return [name, f"{median(small):,.1f}", f"{median(large):,.1f}", spread(ratio, ".2f"), verdict(median(ratio))]
+    ratio = measure.ratios(large, small)
+    return [
+        name,
+        f"{median(small):,.1f}",
+        f"{median(large):,.1f}",
+        measure.spread(ratio, ".2f"),
+        verdict(median(ratio)),
+    ]
 
 
-def _worker_rows(processes: ProcessPoolExecutor, options: Options) -> list[list[str]]:
+def _worker_rows(processes: ProcessPoolExecutor, options: measure.Options) -> list[list[str]]:
     empty, full = [], []
     for number in range(1 if options.quick else 5):
         build(path := options.disk / f"empty-{number}")
         seconds = 0 if options.quick else 0.3
         empty.append(processes.submit(_measure_worker, path, seconds).result())
         full.append(processes.submit(_measure_worker, options.disk / "suspended", seconds).result())
-    cost, rate = partial(at_most, target=1.5), partial(at_least, target=0.7)
+    cost, rate = partial(measure.at_most, target=1.5), partial(measure.at_least, target=0.7)
     measures = {
         "ms to open the journal and complete a job": cost,
         "Resident memory, MB": cost,
@@ -119,14 +112,14 @@ def _worker_rows(processes: ProcessPoolExecutor, options: Options) -> list[list[
     ]
 
 
-def _page_rows(options: Options) -> list[list[str]]:
+def _page_rows(options: measure.Options) -> list[list[str]]:
     def cpu_ms(query: Callable[[], object]) -> float:
-        return 1000 * cpu_seconds(lambda: (1, query))
+        return 1000 * measure.cpu_seconds(lambda: (1, query))
 
     with ExitStack() as stack:
         journals = [stack.enter_context(Service(options.disk / name).app.journal) for name in ("few", "many")]
         queries: dict[str, list[Callable[[], object]]] = {"status": [Admin(j).status for j in journals]}
-        if installed_version("starlette"):
+        if measure.installed_version("starlette"):
             from starlette.testclient import TestClient
 
             from journal.ui import create_app
@@ -139,14 +132,14 @@ def _page_rows(options: Options) -> list[list[str]]:
                 queries[page] = [partial(client.get, page) for client in clients]
         rows = []
         for name, pair in queries.items():
-            few, many = in_rounds(
+            few, many = measure.in_rounds(
                 {query: partial(cpu_ms, query) for query in pair}, options.duration(3) / len(queries)
             ).values()
-            rows.append(_row(f"`{name}`", few, many, partial(at_most, target=2)))
+            rows.append(_row(f"`{name}`", few, many, partial(measure.at_most, target=2)))
         return rows
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Build the large journals in parallel, and compare each with a small one."""
     count = 2_000 if options.quick else 1_000_000
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as processes:
@@ -155,13 +148,18 @@ def run(options: Options) -> None:
         build(options.disk / "few", ship=1_000, fail=REAL_JOBS)
         build(options.disk / "many", ship=count, fail=REAL_JOBS)
         suspended.result()
-        print_table(
-            f"A worker in a new process, on LMDB with a warm page cache. {flush_time(options.disk)}",
-            ["Measure", "Empty journal", f"{count:,} sleeping and {count // 100:,} parked jobs", *RATIO_COLUMNS],
+        measure.print_table(
+            f"A worker in a new process, on LMDB with a warm page cache. {measure.flush_time(options.disk)}",
+            [
+                "Measure",
+                "Empty journal",
+                f"{count:,} sleeping and {count // 100:,} parked jobs",
+                *measure.RATIO_COLUMNS,
+            ],
             _worker_rows(processes, options),
         )
-    print_table(
+    measure.print_table(
         "CPU time in ms of `Admin.status` and of each page of the web interface, by the number of finished jobs.",
-        ["Query", "1,000", f"{count:,}", *RATIO_COLUMNS],
+        ["Query", "1,000", f"{count:,}", *measure.RATIO_COLUMNS],
         _page_rows(options),
     )

@@ -6,7 +6,7 @@ from functools import partial
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.measure import Options, Work, at_most, cpu_seconds, in_rounds, print_table, python_calls, ratios, spread
+from benchmarks import measure
 from benchmarks.workloads import JournalWorkloads as Ours, LmdbWorkloads as Bare, webhooks
 
 
@@ -14,9 +14,9 @@ class Target(NamedTuple):
     """A workload with its limits: the ratio to the baseline's CPU time, and the Python calls per unit."""
 
     name: str
-    workload: Callable[[Ours], Work]
+    workload: Callable[[Ours], measure.Work]
     baseline_name: str
-    baseline: Callable[[Bare], Work]
+    baseline: Callable[[Bare], measure.Work]
     ratio: float
     calls: int | None = None
 
@@ -45,7 +45,7 @@ def select_targets(pattern: str) -> list[Target]:
     raise SystemExit(f"no workload matches {pattern!r}; the names are: {'; '.join(t.name for t in TARGETS)}")
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Print each workload's CPU ratio and Python calls."""
     targets, payloads, rows = select_targets(options.only), webhooks(options.webhooks), []
     with (
@@ -54,18 +54,20 @@ def run(options: Options) -> None:
     ):
         cases = {}
         for target in targets:
-            cases[target, "journal"] = partial(cpu_seconds, target.workload, ours)
-            cases[target, "lmdb"] = partial(cpu_seconds, target.baseline, bare)
-        costs = in_rounds(cases, options.duration(15))
+            cases[target, "journal"] = partial(measure.cpu_seconds, target.workload, ours)
+            cases[target, "lmdb"] = partial(measure.cpu_seconds, target.baseline, bare)
+        costs = measure.in_rounds(cases, options.duration(15))
         for target in targets:
             cost, calls = costs[target, "journal"], ""
-            ratio = ratios(cost, costs[target, "lmdb"])
+            ratio = measure.ratios(cost, costs[target, "lmdb"])
             if target.calls is not None:
-                count = python_calls(*target.workload(ours))
-                calls = f"{count:.1f} ({at_most(count, target.calls)})"
-            verdict = at_most(median(ratio), target.ratio)
-            rows.append([target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, spread(ratio), verdict, calls])
-    print_table(
+                count = measure.python_calls(*target.workload(ours))
+                calls = f"{count:.1f} ({measure.at_most(count, target.calls)})"
+            verdict = measure.at_most(median(ratio), target.ratio)
+            rows.append(
+                [target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, measure.spread(ratio), verdict, calls]
+            )
+    measure.print_table(
         "CPU time per effect or operation on tmpfs, and its ratio to bare LMDB in the same round "
         f"({len(costs[targets[0], 'lmdb'])} rounds; lower is better).",
         ["Workload", "CPU µs", "Bare LMDB", "Ratio, min / median / max", "Target", "Python calls"],

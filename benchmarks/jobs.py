@@ -13,18 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmarks.measure import (
-    RATIO_COLUMNS,
-    Options,
-    at_most,
-    compare,
-    flush_time,
-    in_rounds,
-    installed_version,
-    print_table,
-    spread,
-    throughput,
-)
+from benchmarks import measure
 from benchmarks.peers import dbos_workflow
 from benchmarks.workloads import THREADS, send
 from journal import App
@@ -82,28 +71,30 @@ def _print_idle_worker(path: Path, *, quick: bool) -> None:
     percent = 100 * (time.process_time() - cpu) / (time.perf_counter() - started)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
         delays = other.submit(_latencies_ms, path, 2 if quick else 30).result()
-    print_table(
+    measure.print_table(
         "An idle worker on LMDB.",
         ["Measure", "Result", "Target"],
         [
-            ["CPU, % of a core", f"{percent:.2f}", at_most(percent, 1)],
+            ["CPU, % of a core", f"{percent:.2f}", measure.at_most(percent, 1)],
             [
                 "ms from `submit` in another process to the start, min / median / max",
-                spread(delays),
-                at_most(median(delays), 100),
+                measure.spread(delays),
+                measure.at_most(median(delays), 100),
             ],
         ],
     )
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Print the figures of an idle worker, and then the throughput."""
     service = Service(options.disk / "journal")
     systems: dict[str, Callable[[str], object]] = {"journal": service.complete}
     with closing(service.app), service.app.worker(), ExitStack() as stack, ThreadPoolExecutor(THREADS) as pool:
         _print_idle_worker(options.disk / "journal", quick=options.quick)
-        caption = f"Jobs of three effects per second. {flush_time(options.disk)} The journal flushes every commit."
-        if not options.quick and (version := installed_version("dbos")):
+        caption = (
+            f"Jobs of three effects per second. {measure.flush_time(options.disk)} The journal flushes every commit."
+        )
+        if not options.quick and (version := measure.installed_version("dbos")):
             db = stack.enter_context(closing(sqlite3.connect(options.disk / "dbos")))
             db.executescript("PRAGMA journal_mode=WAL")
             workflow = stack.enter_context(dbos_workflow(f"sqlite:///{options.disk / 'dbos'}", steps=3))
@@ -115,10 +106,10 @@ def run(options: Options) -> None:
         for callers, target in TARGETS.items():
             seconds = 0 if options.quick else 0.2 if callers == 1 else 0.8
             for call in systems.values():
-                throughput(pool, call, 1, 0)  # warm-up
-            cases = {name: partial(throughput, pool, call, callers, seconds) for name, call in systems.items()}
-            rates = in_rounds(cases, options.duration(5 if callers == 1 else 15))
+                measure.throughput(pool, call, 1, 0)  # warm-up
+            cases = {name: partial(measure.throughput, pool, call, callers, seconds) for name, call in systems.items()}
+            rates = measure.in_rounds(cases, options.duration(5 if callers == 1 else 15))
             own = rates.pop("journal")
-            compared = [[str(callers), name, *compare(own, peer, target)] for name, peer in rates.items()]
+            compared = [[str(callers), name, *measure.compare(own, peer, target)] for name, peer in rates.items()]
             rows += compared or [[str(callers), "not run", f"{median(own):,.0f}", "", "", ""]]
-    print_table(caption, ["In flight", "DBOS API", "Journal", "DBOS", *RATIO_COLUMNS], rows)
+    measure.print_table(caption, ["In flight", "DBOS API", "Journal", "DBOS", *measure.RATIO_COLUMNS], rows)

@@ -10,32 +10,32 @@ from functools import partial
 from statistics import median
 from unittest.mock import patch
 
+from benchmarks import measure
 from benchmarks.cpu import Target, select_targets
-from benchmarks.measure import Options, Work, at_most, cpu_seconds, in_rounds, print_table, ratios, spread
 from benchmarks.workloads import JournalWorkloads, webhooks
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Print the share of default logging in each workload that logs."""
     targets = select_targets(options.only or ("1 caller" if options.quick else "effect|append"))
     with JournalWorkloads(options.memory / "journal", webhooks(options.webhooks), quick=options.quick) as workloads:
         cases = {}
         for target in targets:
-            cases[target, "total"] = partial(cpu_seconds, target.workload, workloads)
-            cases[target, "log"] = partial(cpu_seconds, _record_log_calls(workloads, target))
-        costs = in_rounds(cases, options.duration(4))
+            cases[target, "total"] = partial(measure.cpu_seconds, target.workload, workloads)
+            cases[target, "log"] = partial(measure.cpu_seconds, _record_log_calls(workloads, target))
+        costs = measure.in_rounds(cases, options.duration(4))
     rows = []
     for target in targets:
-        percent = [100 * ratio for ratio in ratios(costs[target, "log"], costs[target, "total"])]
-        rows.append([target.name, spread(percent), at_most(median(percent), 5)])
-    print_table(
+        percent = [100 * ratio for ratio in measure.ratios(costs[target, "log"], costs[target, "total"])]
+        rows.append([target.name, measure.spread(percent), measure.at_most(median(percent), 5)])
+    measure.print_table(
         "CPU time of default logging as a share of each workload. The logging calls are replayed and timed alone.",
         ["Workload", "Percent, min / median / max", "Target"],
         rows,
     )
 
 
-def _record_log_calls(workloads: JournalWorkloads, target: Target) -> Callable[[], Work]:
+def _record_log_calls(workloads: JournalWorkloads, target: Target) -> Callable[[], measure.Work]:
     units, work = target.workload(workloads)
     handles = [j._handle for j in workloads.journals.values()]  # noqa: SLF001 - the event log is private
     with ExitStack() as stack:

@@ -15,17 +15,7 @@ from statistics import median
 from typing import NamedTuple, TypedDict
 
 import journal
-from benchmarks.measure import (
-    Options,
-    at_least,
-    flush_time,
-    in_rounds,
-    installed_version,
-    print_table,
-    ratios,
-    spread,
-    throughput,
-)
+from benchmarks import measure
 from benchmarks.workloads import THREADS, send
 
 Effect = Callable[[str], object]
@@ -158,32 +148,40 @@ SYSTEMS = (
 )
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Print the throughput of each installed system, and the journal's ratios to its peers."""
     names, effects = {}, {}
     with ExitStack() as stack, ThreadPoolExecutor(THREADS) as pool:
         for number, system in enumerate((JOURNAL, SQLITE) if options.quick else SYSTEMS):
-            if not (version := sqlite3.sqlite_version if system is SQLITE else installed_version(system.package)):
+            if not (
+                version := sqlite3.sqlite_version if system is SQLITE else measure.installed_version(system.package)
+            ):
                 continue
             names[system] = f"{system.package} {version}"
             effects[system] = stack.enter_context(contextmanager(system.open)(options.disk / str(number)))
-            throughput(pool, effects[system], 1)  # warm-up
-        flush = flush_time(options.disk)
-        one = in_rounds({s: partial(throughput, pool, effects[s], 1) for s in names}, options.duration(12))
-        many = in_rounds({s: partial(throughput, pool, effects[s], THREADS) for s in names}, options.duration(25))
+            measure.throughput(pool, effects[system], 1)  # warm-up
+        flush = measure.flush_time(options.disk)
+        one = measure.in_rounds(
+            {s: partial(measure.throughput, pool, effects[s], 1) for s in names}, options.duration(12)
+        )
+        many = measure.in_rounds(
+            {s: partial(measure.throughput, pool, effects[s], THREADS) for s in names}, options.duration(25)
+        )
 
-    print_table(
+    measure.print_table(
         f"Effects per second on disk (min / median / max; higher is better). {flush}",
         ["System", "Setup", f"1 caller, {len(one[JOURNAL])} rounds", f"{THREADS} threads, {len(many[JOURNAL])} rounds"],
-        [[name, s.setup, spread(one[s], ",.0f"), spread(many[s], ",.0f")] for s, name in names.items()],
+        [[name, s.setup, measure.spread(one[s], ",.0f"), measure.spread(many[s], ",.0f")] for s, name in names.items()],
     )
     if EVENTSOURCING in names:
         best = max((system for system in names if system.is_peer), key=lambda system: median(many[system]))
         rows = []
         for callers, rates, peer, target in ((1, one, EVENTSOURCING, 1.1), (THREADS, many, best, 7)):
-            ratio = ratios(rates[JOURNAL], rates[peer])
-            rows.append([str(callers), peer.package, spread(ratio, ".2f"), at_least(median(ratio), target)])
-        print_table(
+            ratio = measure.ratios(rates[JOURNAL], rates[peer])
+            rows.append(
+                [str(callers), peer.package, measure.spread(ratio, ".2f"), measure.at_least(median(ratio), target)]
+            )
+        measure.print_table(
             "The journal's throughput as a multiple of eventsourcing with one caller, and of the fastest library that "
             f"flushes every commit with {THREADS} threads. {flush}",
             ["Callers", "Compared with", "Ratio, min / median / max", "Target"],

@@ -17,19 +17,7 @@ from typing import Any
 from unittest import mock
 
 import journal
-from benchmarks import servers
-from benchmarks.measure import (
-    RATIO_COLUMNS,
-    Options,
-    at_least,
-    at_most,
-    compare,
-    flush_time,
-    in_rounds,
-    installed_version,
-    print_table,
-    throughput,
-)
+from benchmarks import measure, servers
 from benchmarks.peers import Effect, dbos_workflow
 from benchmarks.workloads import THREADS, send
 from journal._store import PAGE_RECORDS
@@ -101,13 +89,13 @@ def _rate_in_process(name: str, seconds: float, url: str) -> float:
     (call := _workload(name, url))(secrets.token_hex(20))
     _barrier[0].wait(60)
     with ThreadPoolExecutor(1) as threads:
-        return throughput(threads, call, 1, seconds)
+        return measure.throughput(threads, call, 1, seconds)
 
 
 class Suite:
     """The measurements on one server. `urls` has its address on each of `NETWORKS`."""
 
-    def __init__(self, options: Options, urls: list[str], stack: ExitStack) -> None:
+    def __init__(self, options: measure.Options, urls: list[str], stack: ExitStack) -> None:
         self.options, self.urls = options, urls
         self.seconds = 0 if options.quick else 0.25
         self.callers = 2 if options.quick else THREADS
@@ -117,12 +105,12 @@ class Suite:
         sql(urls[0], "INSERT INTO public.bare VALUES ('settled', 'proof')")
 
     def _rate(self, call: Effect, callers: int = 1, scale: int = 1) -> Case:
-        throughput(self.threads, call, callers, self.seconds / 2)  # warm-up
-        return partial(throughput, self.threads, call, callers, self.seconds * scale)
+        measure.throughput(self.threads, call, callers, self.seconds / 2)  # warm-up
+        return partial(measure.throughput, self.threads, call, callers, self.seconds * scale)
 
     def _compare(self, own: Case, baseline: Case, target: float, scale: int = 1) -> Row:
-        rates = in_rounds({"own": own, "baseline": baseline}, self.options.duration(35) / 14 * scale)
-        return compare(rates["own"], rates["baseline"], target)
+        rates = measure.in_rounds({"own": own, "baseline": baseline}, self.options.duration(35) / 14 * scale)
+        return measure.compare(rates["own"], rates["baseline"], target)
 
     def in_one_process(self, network: int) -> Iterator[Row]:
         """Compare `effect` and `recover` with bare psycopg."""
@@ -164,7 +152,7 @@ class Suite:
         with _processes(count) as pool:
             for network, url, target in zip(NETWORKS, self.urls, targets, strict=True):
                 own, baseline = partial(total, "effect", url), partial(total, "bare", url)
-                in_rounds({0: own, 1: baseline}, 0)  # warm-up
+                measure.in_rounds({0: own, 1: baseline}, 0)  # warm-up
                 yield [f"`effect`, {count} processes{note}", network, *self._compare(own, baseline, target)]
 
     def against_dbos(self) -> Iterator[Row]:
@@ -207,7 +195,7 @@ class Suite:
         before = j.stats().file_bytes
         list(self.threads.map(partial(j.effect, run=send), [secrets.token_hex(20) for _ in range(count)]))
         size = (j.stats().file_bytes - before) / count
-        yield ["Bytes per effect with a 40-byte key, before any `VACUUM`", f"{size:.0f}", at_most(size, 900)]
+        yield ["Bytes per effect with a 40-byte key, before any `VACUUM`", f"{size:.0f}", measure.at_most(size, 900)]
 
         count = min(count, 2 * PAGE_RECORDS - 1)
         stream, pages = _new_stream(j, count), count // PAGE_RECORDS + 1
@@ -221,7 +209,7 @@ class Suite:
         for name, call, target in calls:
             with mock.patch.object(store.session, "send", wraps=store.session.send) as sent:
                 call()
-            yield [f"Round trips for {name}", str(sent.call_count), at_most(sent.call_count, target)]
+            yield [f"Round trips for {name}", str(sent.call_count), measure.at_most(sent.call_count, target)]
 
         with _processes(4) as pool:
             rates = pool.map(partial(_rate_in_process, "append", 8 * self.seconds), [self.urls[0]] * 3 + self.urls[1:])
@@ -229,41 +217,41 @@ class Suite:
         yield [
             "% of the appends to a stream with a reducer by the distant one of 4 processes",
             f"{share:.0f}",
-            at_least(share, 10),
+            measure.at_least(share, 10),
         ]
 
 
-def run(options: Options) -> None:
+def run(options: measure.Options) -> None:
     """Start a server and print all tables."""
-    if not (installed_version("psycopg") and programs()):
+    if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the postgres suite, which needs psycopg and a PostgreSQL installation.")
         return
     multiprocessing.set_forkserver_preload([__name__, "journal._storage.postgres.store"])
     with servers.primary(options.disk) as cluster, servers.distant(cluster) as distant, ExitStack() as stack:
         suite = Suite(options, [cluster.url, distant], stack)
-        print_table(
+        measure.print_table(
             f"PostgreSQL {sql(cluster.url, 'SHOW server_version')[0][0].split()[0]} with default durability. The server, "
-            f"its clients and the relay that adds 2 ms share one machine. {flush_time(options.disk)}",
+            f"its clients and the relay that adds 2 ms share one machine. {measure.flush_time(options.disk)}",
             ["Measure", "Result", "Target"],
             suite.counts(),
         )
         rows = [*suite.in_one_process(0), *suite.in_one_process(1), *suite.in_processes(4, (0.65, 0.85))]
-        print_table(
+        measure.print_table(
             "Effects per second of one caller, with and without another client that has stalled.",
-            ["Other client", "With", "Without", *RATIO_COLUMNS],
+            ["Other client", "With", "Without", *measure.RATIO_COLUMNS],
             suite.disturbed(),
         )
-        if not options.quick and (version := installed_version("dbos")):
-            print_table(
+        if not options.quick and (version := measure.installed_version("dbos")):
+            measure.print_table(
                 f"Effects per second on loopback, against workflows of one step in DBOS {version}.",
-                ["Callers", "Journal", "DBOS", *RATIO_COLUMNS],
+                ["Callers", "Journal", "DBOS", *measure.RATIO_COLUMNS],
                 suite.against_dbos(),
             )
         stack.close()
         with servers.synchronous_standby(cluster, distant):
             rows += suite.in_processes(16, (0.6, 0.6), ", synchronous standby 2 ms away")
-    print_table(
+    measure.print_table(
         "Effects per second, against bare psycopg with two autocommit statements per effect and a connection per caller.",
-        ["Workload", "Network", "Journal", "psycopg", *RATIO_COLUMNS],
+        ["Workload", "Network", "Journal", "psycopg", *measure.RATIO_COLUMNS],
         rows,
     )

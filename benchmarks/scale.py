@@ -9,10 +9,10 @@ from pathlib import Path
 from statistics import median
 
 import journal
+from benchmarks import workloads
 from benchmarks.measure import Options, at_most, flush_time, print_table, spread
-from benchmarks.workloads import PROOF, Charge, charges, intents, random_keys, send
+from journal import _records
 from journal._codec.keys import encode_key
-from journal._records import ACCEPTED, AT_MOST_ONCE, INTENT, PRECEDING, VIA_RUN, EffectEntry
 from journal._store import Pending, Write
 
 UNFINISHED = 100
@@ -46,16 +46,20 @@ def run(options: Options) -> None:
 
 def _fill(path: Path, size: int) -> None:
     """Write effects directly to the store, which is several times faster than running them."""
-    keys, now, proof = sorted(random_keys(size)), time.time_ns(), f'"{PROOF}"'.encode()
+    keys, now, proof = sorted(workloads.random_keys(size)), time.time_ns(), f'"{workloads.PROOF}"'.encode()
     with journal.open(path) as j:
         store = j._store  # noqa: SLF001 - the public API has no bulk import
-        fields = (now, 1, AT_MOST_ONCE, store.owner)
+        fields = (now, 1, _records.AT_MOST_ONCE, store.owner)
         for start in range(0, size, 1000):
             records = []
             for number, key in enumerate(map(encode_key, keys[start : start + 1000]), start):
-                records.append(EffectEntry(INTENT, key, now, 0, *fields))
+                records.append(_records.EffectEntry(_records.INTENT, key, now, 0, *fields))
                 if number % (size // UNFINISHED):
-                    records.append(EffectEntry(ACCEPTED, key, now, PRECEDING, *fields, via=VIA_RUN, proof=proof))
+                    records.append(
+                        _records.EffectEntry(
+                            _records.ACCEPTED, key, now, _records.PRECEDING, *fields, via=_records.VIA_RUN, proof=proof
+                        )
+                    )
             pending = Pending(Write(records=records))
             store.commit([pending].copy, time.monotonic() + 60)
             if isinstance(pending.result, BaseException):
@@ -73,17 +77,17 @@ def _open_and_use(path: Path, effects: int) -> tuple[list[float], float]:
         if found != UNFINISHED:
             raise RuntimeError(f"expected {UNFINISHED} unfinished effects, found {found}")
     with journal.open(path) as j:
-        for key in random_keys(effects) * 2:
-            j.effect(key, run=send)
+        for key in workloads.random_keys(effects) * 2:
+            j.effect(key, run=workloads.send)
         kibibytes = Path("/proc/self/status").read_text().partition("RssAnon:")[2].split()[0]
     return times, int(kibibytes) * 1024 / 1e6
 
 
 def _recovery_peak(path: Path, size: int) -> int:
-    with journal.open(path, operation=Charge) as j:
-        j.append_all("orders", charges(size))
+    with journal.open(path, operation=workloads.Charge) as j:
+        j.append_all("orders", workloads.charges(size))
         tracemalloc.start()
-        j.recover(0, intents=intents)
+        j.recover(0, intents=workloads.intents)
         peak = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
     return peak
@@ -91,6 +95,6 @@ def _recovery_peak(path: Path, size: int) -> int:
 
 def _bytes_per_effect(path: Path, size: int) -> float:
     with journal.open(path) as j:
-        for key in random_keys(size):
-            j.effect(key, run=send)
+        for key in workloads.random_keys(size):
+            j.effect(key, run=workloads.send)
         return j.stats().used_bytes / size

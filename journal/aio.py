@@ -22,6 +22,7 @@ from uuid import UUID
 
 import msgspec
 
+from journal import values
 from journal._core import recover
 from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
@@ -37,22 +38,6 @@ from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal._store import Reader
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal, open as open_sync
-from journal.values import (
-    Accepted,
-    AlreadyCommitted,
-    Committed,
-    Cursor,
-    EffectEvent,
-    EffectRecord,
-    Finding,
-    Loaded,
-    LogEntry,
-    OutboxEntry,
-    Restored,
-    SavedCursor,
-    Stats,
-    Uncertain,
-)
 from recovery import Intent, Settled
 from recovery.retry import Duration
 
@@ -165,7 +150,7 @@ class AsyncJournal(JournalBase):
 
     async def append(
         self, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "", expected: int | None = None
-    ) -> Committed | AlreadyCommitted:
+    ) -> values.Committed | values.AlreadyCommitted:
         """Commit one operation to a stream.
 
         See `Journal.append`. If the call is cancelled while it waits for its turn to write, nothing is written.
@@ -177,7 +162,7 @@ class AsyncJournal(JournalBase):
 
     async def append_all(
         self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
-    ) -> list[Committed | AlreadyCommitted]:
+    ) -> list[values.Committed | values.AlreadyCommitted]:
         """Commit several operations atomically. See `Journal.append_all`."""
         return await self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
 
@@ -195,7 +180,7 @@ class AsyncJournal(JournalBase):
         self._handle.check_writable()
         return await self._run(outbox.drain(self._ctx, self._handle.hooks))
 
-    async def outbox(self) -> list[OutboxEntry]:
+    async def outbox(self) -> list[values.OutboxEntry]:
         """Return the enqueued operations that are waiting or were refused. See `Journal.outbox`."""
         return await self._read(outbox.list_entries, is_long=True)
 
@@ -207,17 +192,19 @@ class AsyncJournal(JournalBase):
         """Delete an outbox entry that `drain` refused. See `Journal.discard_refused`."""
         return await self._run(outbox.resolve_refused(entry_id, retry=False))
 
-    def read(self, stream: str | None = None, *, after: int = 0, limit: int | None = None) -> AsyncIterator[Committed]:
+    def read(
+        self, stream: str | None = None, *, after: int = 0, limit: int | None = None
+    ) -> AsyncIterator[values.Committed]:
         """Yield the operations after a position, in log order. See `Journal.read`."""
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
-    def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[LogEntry]:
+    def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[values.LogEntry]:
         """Yield the log records of any kind after a position. See `Journal.log`."""
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
-    async def load(self, stream: str) -> Loaded[Any]:
+    async def load(self, stream: str) -> values.Loaded[Any]:
         """Return a copy of a stream's current state. See `Journal.load`."""
         return await self._run(snapshots.load(self._handle.hooks, stream))
 
@@ -229,11 +216,11 @@ class AsyncJournal(JournalBase):
         """Return the sequence number of a stream's last operation. See `Journal.sequence`."""
         return await self._read(log_reading.sequence, stream)
 
-    async def head(self) -> Cursor:
+    async def head(self) -> values.Cursor:
         """Return the last position of the log. See `Journal.head`."""
         return await self._read(log_reading.head)
 
-    async def wait(self, after: int, timeout: Duration | None = None) -> Cursor:  # noqa: ASYNC109 - part of the API
+    async def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:  # noqa: ASYNC109 - part of the API
         """Wait for a commit after position `after`, and return the log's last position. See `Journal.wait`."""
         return await self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
@@ -249,7 +236,7 @@ class AsyncJournal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[T] | Uncertain: ...
+    ) -> values.Accepted[T] | values.Uncertain: ...
     @overload
     async def effect(
         self,
@@ -262,7 +249,7 @@ class AsyncJournal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[T] | Uncertain: ...
+    ) -> values.Accepted[T] | values.Uncertain: ...
     @overload
     async def effect(
         self,
@@ -275,7 +262,7 @@ class AsyncJournal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[T] | Uncertain: ...
+    ) -> values.Accepted[T] | values.Uncertain: ...
     @overload
     async def effect(
         self,
@@ -288,7 +275,7 @@ class AsyncJournal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[Any] | Uncertain: ...
+    ) -> values.Accepted[Any] | values.Uncertain: ...
     async def effect(
         self,
         key: Key,
@@ -300,7 +287,7 @@ class AsyncJournal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[Any] | Uncertain:
+    ) -> values.Accepted[Any] | values.Uncertain:
         """Run an effect at most once, and return its outcome.
 
         See `Journal.effect`. Cancelling the caller cancels neither `run` nor `reconcile`.
@@ -308,7 +295,7 @@ class AsyncJournal(JournalBase):
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
         call = new_call(self._ctx, intent, AT_MOST_ONCE)
         state: Any = self._handle.reusable(call) or await self._runtime.driver().run_detached(call.settle())
-        outcome: Accepted[Any] | Uncertain = call.result(state)
+        outcome: values.Accepted[Any] | values.Uncertain = call.result(state)
         return outcome
 
     @overload
@@ -317,7 +304,7 @@ class AsyncJournal(JournalBase):
         key: Key,
         run: Callable[[], Awaitable[T]],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
         idempotency_window: Duration | None = None,
@@ -328,7 +315,7 @@ class AsyncJournal(JournalBase):
         key: Key,
         run: Callable[[], T],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
         idempotency_window: Duration | None = None,
@@ -339,7 +326,7 @@ class AsyncJournal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: type[T],
         idempotency_window: Duration | None = None,
@@ -350,7 +337,7 @@ class AsyncJournal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: Any,
         idempotency_window: Duration | None = None,
@@ -360,7 +347,7 @@ class AsyncJournal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: Any = None,
         idempotency_window: Duration | None = None,
@@ -390,26 +377,31 @@ class AsyncJournal(JournalBase):
         run = self._run if self._handle.has_step(key) else self._run_detached
         return await run(steps.step(self._ctx, key, body, returns))
 
-    async def record(self, key: Key) -> EffectRecord | None:
+    async def record(self, key: Key) -> values.EffectRecord | None:
         """Return an effect's current state, or `None` if it has no record. See `Journal.record`."""
         return await self._read(effect_reading.record, key)
 
-    async def history(self, key: Key) -> list[EffectEvent]:
+    async def history(self, key: Key) -> list[values.EffectEvent]:
         """Return all events of an effect, in order. See `Journal.history`."""
         return await self._read(effect_reading.history, key, is_long=True)
 
-    async def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
+    async def unfinished(self, *, prefix: Key | None = None) -> list[values.EffectRecord]:
         """Return the effects that failed or have an intent without an outcome. See `Journal.unfinished`."""
         return [record async for record in self._iterate(effect_reading.unfinished_pages(self._store, prefix))]
 
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
-    ) -> AsyncIterator[EffectRecord]:
+    ) -> AsyncIterator[values.EffectRecord]:
         """Yield effect records, sorted by key. See `Journal.effects`."""
         return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 
     async def resolve(
-        self, key: Key, outcome: Accepted[Any] | Uncertain | NotPerformed, *, expected_position: int, reason: str
+        self,
+        key: Key,
+        outcome: values.Accepted[Any] | values.Uncertain | NotPerformed,
+        *,
+        expected_position: int,
+        reason: str,
     ) -> None:
         """Record an operator's decision about an effect. See `Journal.resolve`."""
         await self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
@@ -418,7 +410,9 @@ class AsyncJournal(JournalBase):
         """Mark a key as unused, so that the next call runs the effect again. See `Journal.clear_effect`."""
         await self._run(resolution.clear_effect(self._ctx, key, reason))
 
-    async def prune_effects(self, *, settled_before: int, keep: Callable[[EffectRecord], Any] | None = None) -> int:
+    async def prune_effects(
+        self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None
+    ) -> int:
         """Remove old accepted effects and step results, and return their number. See `Journal.prune_effects`."""
         return await self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
@@ -426,14 +420,14 @@ class AsyncJournal(JournalBase):
         self,
         from_cursor: int = 0,
         *,
-        intents: Callable[[Committed], Any],
+        intents: Callable[[values.Committed], Any],
         stream: str | None = None,
-        on_unresolved: str | Callable[[Intent, EffectRecord | None], Any] = "retry",
-        on_uncertain: str | Callable[[Intent, EffectRecord], Any] = "stop",
+        on_unresolved: str | Callable[[Intent, values.EffectRecord | None], Any] = "retry",
+        on_uncertain: str | Callable[[Intent, values.EffectRecord], Any] = "stop",
         on_orphaned: str = "stop",
         concurrency: int = 1,
         limit: int | None = None,
-        progress: Callable[[Cursor, Cursor], Any] | None = None,
+        progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
         """Complete the effects of the operations after a cursor, and return the next cursor.
 
@@ -459,11 +453,11 @@ class AsyncJournal(JournalBase):
         """Save a reader's position in the log under a name. See `Journal.save_cursor`."""
         await self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
-    async def cursor(self, name: str) -> Cursor:
+    async def cursor(self, name: str) -> values.Cursor:
         """Return the cursor saved under a name, or 0 if there is none. See `Journal.cursor`."""
         return await self._read(cursors.read_cursor, name)
 
-    async def cursors(self) -> list[SavedCursor]:
+    async def cursors(self) -> list[values.SavedCursor]:
         """Return all saved cursors, sorted by name. See `Journal.cursors`."""
         return await self._read(cursors.read_cursors)
 
@@ -479,7 +473,7 @@ class AsyncJournal(JournalBase):
         past_cursors: Collection[str] = (),
         past_effects: Collection[Key] = (),
         past_state: bool = False,
-    ) -> Cursor:
+    ) -> values.Cursor:
         """Drop the content of a stream's operations through a position.
 
         See `Journal.compact`. If the call is cancelled, use `floor` to check whether the compaction took effect.
@@ -488,7 +482,7 @@ class AsyncJournal(JournalBase):
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
-    async def floor(self, stream: str | None = None) -> Cursor:
+    async def floor(self, stream: str | None = None) -> values.Cursor:
         """Return the position through which a stream is compacted. See `Journal.floor`."""
         return await self._read(log_reading.floor, stream)
 
@@ -500,15 +494,15 @@ class AsyncJournal(JournalBase):
         """Return a stream's epoch, which is 1 plus the number of resets. See `Journal.epoch`."""
         return await self._read(log_reading.epoch, stream)
 
-    async def stats(self) -> Stats:
+    async def stats(self) -> values.Stats:
         """Return record counts and sizes. See `Journal.stats`."""
         return await self._in_thread(self._sync.stats)
 
-    def verify(self, *, deep: bool = False) -> AsyncIterator[Finding]:
+    def verify(self, *, deep: bool = False) -> AsyncIterator[values.Finding]:
         """Check the journal for corruption, and yield a `Finding` for each problem. See `Journal.verify`."""
         return self._iterate([finding] for finding in Journal(self._handle).verify(deep=deep))
 
-    async def backup(self, directory: str | os.PathLike[str]) -> Cursor:
+    async def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
         """Write a consistent copy of the journal to a directory, and return its last position.
 
         See `Journal.backup`. Cancelling the caller does not stop the backup.
@@ -526,7 +520,7 @@ class AsyncJournal(JournalBase):
         """Recreate the indexes from the log. See `Journal.rebuild`. Cancelling the caller does not stop the rebuild."""
         await self._in_thread(self._sync.rebuild)
 
-    async def restored(self) -> Restored | None:
+    async def restored(self) -> values.Restored | None:
         """Return the details of the restore, or `None` if the journal is not from a backup. See `Journal.restored`."""
         return await self._run(resolution.restored())
 

@@ -17,6 +17,7 @@ from types import SimpleNamespace
 from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
+from journal import values
 from journal._core import recover
 from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
@@ -32,22 +33,6 @@ from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Reader
 from journal.errors import Key, NotPerformed
-from journal.values import (
-    Accepted,
-    AlreadyCommitted,
-    Committed,
-    Cursor,
-    EffectEvent,
-    EffectRecord,
-    Finding,
-    Loaded,
-    LogEntry,
-    OutboxEntry,
-    Restored,
-    SavedCursor,
-    Stats,
-    Uncertain,
-)
 from recovery import Intent, Settled
 from recovery.retry import Duration
 
@@ -161,7 +146,7 @@ class Journal(JournalBase):
 
     def append(
         self, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "", expected: int | None = None
-    ) -> Committed | AlreadyCommitted:
+    ) -> values.Committed | values.AlreadyCommitted:
         """Commit one operation, and return it as decoded from its stored form.
 
         If the stream already has this `op_id` with an equal operation and the same actor, nothing is written. The
@@ -189,7 +174,7 @@ class Journal(JournalBase):
 
     def append_all(
         self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
-    ) -> list[Committed | AlreadyCommitted]:
+    ) -> list[values.Committed | values.AlreadyCommitted]:
         """Commit `(op_id, operation)` pairs atomically, and return a result for each. The rules of `append` apply."""
         return self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
 
@@ -222,7 +207,7 @@ class Journal(JournalBase):
         self._handle.check_writable()
         return self._run(outbox.drain(self._ctx, self._handle.hooks))
 
-    def outbox(self) -> list[OutboxEntry]:
+    def outbox(self) -> list[values.OutboxEntry]:
         """Return the outbox entries (see `enqueue`) that wait to be appended or were refused, sorted by ID."""
         return self._read(outbox.list_entries)
 
@@ -234,7 +219,9 @@ class Journal(JournalBase):
         """Delete an outbox entry that `drain` refused. Return `False` if no refused entry has this ID."""
         return self._run(outbox.resolve_refused(entry_id, retry=False))
 
-    def read(self, stream: str | None = None, *, after: int = 0, limit: int | None = None) -> Iterator[Committed]:
+    def read(
+        self, stream: str | None = None, *, after: int = 0, limit: int | None = None
+    ) -> Iterator[values.Committed]:
         """Yield up to `limit` operations after a position, in log order, from one stream or from all.
 
         They are read a page at a time, so operations that are committed meanwhile may be included.
@@ -248,7 +235,7 @@ class Journal(JournalBase):
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
-    def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[LogEntry]:
+    def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[values.LogEntry]:
         """Yield up to `limit` records of any kind after a position, corrupt ones included. Values are plain JSON.
 
         Raises:
@@ -257,7 +244,7 @@ class Journal(JournalBase):
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
-    def load(self, stream: str) -> Loaded[Any]:
+    def load(self, stream: str) -> values.Loaded[Any]:
         """Return a copy of the stream's state as of its last operation.
 
         An empty stream has the state that the reducer's `initial()` returns.
@@ -277,11 +264,11 @@ class Journal(JournalBase):
         """Return the sequence number of the stream's last operation, or 0 for an unknown or newly reset stream."""
         return self._read(log_reading.sequence, stream)
 
-    def head(self) -> Cursor:
+    def head(self) -> values.Cursor:
         """Return the last position of the log, or 0 if it is empty."""
         return self._read(log_reading.head)
 
-    def wait(self, after: int, timeout: Duration | None = None) -> Cursor:
+    def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:
         """Wait until any process commits a record after position `after`, then return the log's last position.
 
         If `timeout` passes first, the last position is returned anyway. The log is polled at least ten times a
@@ -304,7 +291,7 @@ class Journal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[T] | Uncertain: ...
+    ) -> values.Accepted[T] | values.Uncertain: ...
     @overload
     def effect(
         self,
@@ -317,7 +304,7 @@ class Journal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[T] | Uncertain: ...
+    ) -> values.Accepted[T] | values.Uncertain: ...
     @overload
     def effect(
         self,
@@ -330,7 +317,7 @@ class Journal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[Any] | Uncertain: ...
+    ) -> values.Accepted[Any] | values.Uncertain: ...
     def effect(
         self,
         key: Key,
@@ -342,7 +329,7 @@ class Journal(JournalBase):
         reconcile_timeout: Duration = RECONCILE_TIMEOUT_SECONDS,
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
-    ) -> Accepted[Any] | Uncertain:
+    ) -> values.Accepted[Any] | values.Uncertain:
         """Run an effect at most once, and return its outcome.
 
         The intent is durable before `run` is called. If the effect is already accepted or uncertain, the call returns
@@ -378,7 +365,7 @@ class Journal(JournalBase):
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
         call = new_call(self._ctx, intent, AT_MOST_ONCE)
         state = self._handle.reusable(call) or SyncDriver(self._handle).run(call.settle())
-        outcome: Accepted[Any] | Uncertain = call.result(state)
+        outcome: values.Accepted[Any] | values.Uncertain = call.result(state)
         return outcome
 
     @overload
@@ -387,7 +374,7 @@ class Journal(JournalBase):
         key: Key,
         run: Callable[[], T],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: None = None,
         idempotency_window: Duration | None = None,
@@ -398,7 +385,7 @@ class Journal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: type[T],
         idempotency_window: Duration | None = None,
@@ -409,7 +396,7 @@ class Journal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: Any,
         idempotency_window: Duration | None = None,
@@ -419,7 +406,7 @@ class Journal(JournalBase):
         key: Key,
         run: Callable[[], Any],
         *,
-        retry_failed: bool | Callable[[EffectRecord], bool] = True,
+        retry_failed: bool | Callable[[values.EffectRecord], bool] = True,
         request: Any = None,
         returns: Any = None,
         idempotency_window: Duration | None = None,
@@ -467,18 +454,18 @@ class Journal(JournalBase):
         """
         return self._run(steps.step(self._ctx, key, body, returns))
 
-    def record(self, key: Key) -> EffectRecord | None:
+    def record(self, key: Key) -> values.EffectRecord | None:
         """Return an effect's current state, or `None` if the key is unused or `clear_effect` has cleared it.
 
         Raise `EffectPrunedError` if the effect was pruned.
         """
         return self._read(effect_reading.record, key)
 
-    def history(self, key: Key) -> list[EffectEvent]:
+    def history(self, key: Key) -> list[values.EffectEvent]:
         """Return all events of an effect, in order. A pruned key raises `EffectPrunedError`."""
         return self._read(effect_reading.history, key)
 
-    def unfinished(self, *, prefix: Key | None = None) -> list[EffectRecord]:
+    def unfinished(self, *, prefix: Key | None = None) -> list[values.EffectRecord]:
         """Return the effects that failed or have an intent without an outcome, sorted by key.
 
         The cost is proportional to the number of these effects. An effect with a corrupt record is listed with its key,
@@ -491,7 +478,7 @@ class Journal(JournalBase):
 
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
-    ) -> Iterator[EffectRecord]:
+    ) -> Iterator[values.EffectRecord]:
         """Yield effect records sorted by key: strings first, then tuples.
 
         If `prefix` is a tuple, it selects the tuple keys that start with the same elements.
@@ -503,7 +490,12 @@ class Journal(JournalBase):
         return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 
     def resolve(
-        self, key: Key, outcome: Accepted[Any] | Uncertain | NotPerformed, *, expected_position: int, reason: str
+        self,
+        key: Key,
+        outcome: values.Accepted[Any] | values.Uncertain | NotPerformed,
+        *,
+        expected_position: int,
+        reason: str,
     ) -> None:
         """Record an operator's decision about an effect.
 
@@ -534,7 +526,7 @@ class Journal(JournalBase):
         """
         self._run(resolution.clear_effect(self._ctx, key, reason))
 
-    def prune_effects(self, *, settled_before: int, keep: Callable[[EffectRecord], Any] | None = None) -> int:
+    def prune_effects(self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None) -> int:
         """Remove old accepted effects and step results, and return their number.
 
         A later call for a pruned key raises `EffectPrunedError` and runs nothing. Pruning takes several commits; if it is
@@ -550,14 +542,14 @@ class Journal(JournalBase):
         self,
         from_cursor: int = 0,
         *,
-        intents: Callable[[Committed], Iterable[Intent]],
+        intents: Callable[[values.Committed], Iterable[Intent]],
         stream: str | None = None,
-        on_unresolved: str | Callable[[Intent, EffectRecord | None], str] = "retry",
-        on_uncertain: str | Callable[[Intent, EffectRecord], str] = "stop",
+        on_unresolved: str | Callable[[Intent, values.EffectRecord | None], str] = "retry",
+        on_uncertain: str | Callable[[Intent, values.EffectRecord], str] = "stop",
         on_orphaned: str = "stop",
         concurrency: int = 1,
         limit: int | None = None,
-        progress: Callable[[Cursor, Cursor], Any] | None = None,
+        progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
         """Complete the effects of the operations after a cursor, and return the cursor for the next call.
 
@@ -618,11 +610,11 @@ class Journal(JournalBase):
         """
         self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
-    def cursor(self, name: str) -> Cursor:
+    def cursor(self, name: str) -> values.Cursor:
         """Return a saved cursor, or 0 if there is none with this name."""
         return self._read(cursors.read_cursor, name)
 
-    def cursors(self) -> list[SavedCursor]:
+    def cursors(self) -> list[values.SavedCursor]:
         """Return all saved cursors, sorted by name."""
         return self._read(cursors.read_cursors)
 
@@ -638,7 +630,7 @@ class Journal(JournalBase):
         past_cursors: Collection[str] = (),
         past_effects: Collection[Key] = (),
         past_state: bool = False,
-    ) -> Cursor:
+    ) -> values.Cursor:
         """Drop the content of a stream's operations through a position, and return the last compacted position.
 
         Each `op_id` is kept, so appending the same operation again returns `AlreadyCommitted`. One commit makes the
@@ -662,7 +654,7 @@ class Journal(JournalBase):
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
-    def floor(self, stream: str | None = None) -> Cursor:
+    def floor(self, stream: str | None = None) -> values.Cursor:
         """Return the position through which a stream is compacted, or 0 if nothing is compacted.
 
         Without `stream`, return the highest such position among all streams.
@@ -684,12 +676,12 @@ class Journal(JournalBase):
         """Return the stream's epoch, a number that starts at 1 and increases by 1 with each `reset`."""
         return self._read(log_reading.epoch, stream)
 
-    def stats(self) -> Stats:
+    def stats(self) -> values.Stats:
         """Return counts and sizes. This scans the indexes."""
         self._check_caller()
         return self._handle.stats()
 
-    def verify(self, *, deep: bool = False) -> Iterator[Finding]:
+    def verify(self, *, deep: bool = False) -> Iterator[values.Finding]:
         """Yield a `Finding` for each problem in the data file, the log, the hash chain or the indexes.
 
         Args:
@@ -708,7 +700,7 @@ class Journal(JournalBase):
         findings = chain(self._store.verify(), self._check_snapshots() if deep else ())
         return self._iterate([finding] for finding in findings)
 
-    def backup(self, directory: str | os.PathLike[str]) -> Cursor:
+    def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
         """Write a consistent copy to a missing or empty directory, and return its last position.
 
         Writers are not blocked. The copy is verified and flushed before it is renamed to its destination.
@@ -747,7 +739,7 @@ class Journal(JournalBase):
         self._check_caller()
         self._handle.rewrite(self._store.rebuild)
 
-    def restored(self) -> Restored | None:
+    def restored(self) -> values.Restored | None:
         """Return the details of the restore if this journal is a backup or was restored from one, or else `None`."""
         return self._run(resolution.restored())
 
@@ -782,7 +774,7 @@ class Journal(JournalBase):
         self._check_caller()
         return self._handle.read(lambda _: next(pages, None))
 
-    def _check_snapshots(self) -> Iterator[Finding]:
+    def _check_snapshots(self) -> Iterator[values.Finding]:
         for stream in self.streams():
             if finding := self._run(snapshots.check_snapshot(self._handle.hooks, stream)):
                 yield finding

@@ -13,17 +13,9 @@ from uuid import UUID
 
 import msgspec
 
+from journal._codec import types as codec_types
 from journal._codec.encoding import Encoder, encode_json
 from journal._codec.errors import Path, ValueRejectedError, format_path, key_path, rejected
-from journal._codec.types import (
-    CLASS_FIELD,
-    JSON_SCALARS,
-    SCALARS,
-    field_values,
-    is_array_like,
-    model_fields,
-    struct_tag,
-)
 from journal.values import Cursor
 
 _DECLARE: Final = "declare its exact type in an annotation (App) or in operation=, returns= or Reducer.type (Journal)"
@@ -40,16 +32,16 @@ def are_identical(values: list[Any], decoded: list[Any]) -> bool:
     classes: list[Any] = list(map(type, values))
     if classes != list(map(type, decoded)):
         return False
-    if SCALARS.issuperset(classes):
+    if codec_types.SCALARS.issuperset(classes):
         return values == decoded
     for cls in set(classes):
         selected = list(map(is_, classes, repeat(cls)))
         left, right = list(compress(values, selected)), list(compress(decoded, selected))
-        if cls in SCALARS or issubclass(cls, Enum):
+        if cls in codec_types.SCALARS or issubclass(cls, Enum):
             is_same = left == right
         elif cls in (set, frozenset):
             members = set(map(type, chain(*left, *right)))
-            is_same = len(members) <= 1 and members <= SCALARS and left == right
+            is_same = len(members) <= 1 and members <= codec_types.SCALARS and left == right
         else:
             children = _children(cls, left)
             is_same = children is not None and are_identical(children, _children(cls, right) or [])
@@ -63,7 +55,7 @@ def _children(cls: Any, instances: list[Any]) -> list[Any] | None:
         return [*map(len, instances), *chain(*instances)]
     if cls is dict:
         return [*map(len, instances), *chain(*instances), *chain(*map(dict.values, instances))]
-    if (fields := model_fields(cls)) is None:
+    if (fields := codec_types.model_fields(cls)) is None:
         return None
     names = [field.name for field in fields]
     if hasattr(cls, "__pydantic_fields__"):
@@ -91,8 +83,10 @@ def check_preserved(value: Any, decoded: Any, encoder: Encoder, path: Path = ())
         _check_map(value, decoded, encoder, path)
     elif isinstance(value, list | tuple | set | frozenset):
         _check_items(value, decoded, encoder, path)
-    elif model_fields(cls) is not None:
-        _check_fields(field_values(value), field_values(decoded), encoder.for_fields_of(cls), path)
+    elif codec_types.model_fields(cls) is not None:
+        _check_fields(
+            codec_types.field_values(value), codec_types.field_values(decoded), encoder.for_fields_of(cls), path
+        )
         if getattr(value, "__pydantic_private__", None) != getattr(decoded, "__pydantic_private__", None):
             raise rejected(value, path, "would lose its private attributes")
     elif cls is dt.datetime:
@@ -151,25 +145,30 @@ def _check_items(value: Any, decoded: Any, encoder: Encoder, path: Path) -> None
 
 def _check_conversion(value: Any, decoded: Any, encoder: Encoder, path: Path) -> None:
     cls, target = type(value), decoded.__class__
-    fields, encoder = model_fields(target), encoder.for_fields_of(target)
+    fields, encoder = codec_types.model_fields(target), encoder.for_fields_of(target)
     problem = f"would read back as {target.__name__!r}"
-    if cls not in (*JSON_SCALARS, list, dict):
+    if cls not in (*codec_types.JSON_SCALARS, list, dict):
         raise rejected(value, path, f"{problem}; {_DECLARE}, or convert it to plain JSON")
     if getattr(decoded, "__pydantic_root_model__", False):
         check_preserved(value, decoded.root, encoder, path)
     elif cls is dict and fields is not None:
-        values = field_values(decoded)
+        values = codec_types.field_values(decoded)
         aliases = {field.json_name: values[field.name] for field in fields}
         for name, info in getattr(target, "__pydantic_fields__", {}).items():
             choices = getattr(info.validation_alias, "choices", [info.validation_alias])
             aliases |= {alias: values[name] for alias in choices if isinstance(alias, str)}
-        _check_fields(value, {CLASS_FIELD: target.__name__} | struct_tag(target) | values | aliases, encoder, path)
-    elif cls is list and fields is not None and is_array_like(target):
-        items = [*struct_tag(target).values(), *field_values(decoded).values()]
+        _check_fields(
+            value,
+            {codec_types.CLASS_FIELD: target.__name__} | codec_types.struct_tag(target) | values | aliases,
+            encoder,
+            path,
+        )
+    elif cls is list and fields is not None and codec_types.is_array_like(target):
+        items = [*codec_types.struct_tag(target).values(), *codec_types.field_values(decoded).values()]
         _check_items(value, items[: len(value)], encoder, path)
     elif cls is list and isinstance(decoded, tuple | set | frozenset):
         _check_items(value, decoded, encoder, path)
-    elif target not in (*SCALARS, list, dict):  # an enum, a pydantic type or a hooked type
+    elif target not in (*codec_types.SCALARS, list, dict):  # an enum, a pydantic type or a hooked type
         check_preserved(value, encoder.to_json(decoded, path), encoder, path)
     elif not _is_same_scalar(value, decoded):
         raise rejected(value, path, f"{problem} with different content")

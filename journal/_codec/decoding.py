@@ -12,24 +12,10 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
+from journal._codec import types as codec_types
 from journal._codec.comparison import are_identical, is_preserved
 from journal._codec.encoding import EncodeHook, Encoder, encode_json
 from journal._codec.errors import Path, TypeMismatchError, format_path
-from journal._codec.types import (
-    CLASS_FIELD,
-    UNIONS,
-    Field,
-    class_of,
-    field_types,
-    is_array_like,
-    is_pydantic,
-    model_fields,
-    native_parts,
-    pydantic_adapter,
-    struct_tag,
-    union_members,
-    unwrap,
-)
 
 DecodeHook = Callable[[Any, Any], Any]
 Convert = Callable[[Any, Path], Any]
@@ -76,16 +62,16 @@ class ConverterBuilder:
         return checked
 
     def _dispatch(self, annotation: Any) -> Convert:
-        cls = class_of(annotation)
-        if native_parts(annotation) is None:
-            if cls in UNIONS:
-                return self._union(union_members(annotation))
-            if is_pydantic(cls):
-                validate = pydantic_adapter(unwrap(annotation)).validate_json
+        cls = codec_types.class_of(annotation)
+        if codec_types.native_parts(annotation) is None:
+            if cls in codec_types.UNIONS:
+                return self._union(codec_types.union_members(annotation))
+            if codec_types.is_pydantic(cls):
+                validate = codec_types.pydantic_adapter(codec_types.unwrap(annotation)).validate_json
                 return lambda data, _: validate(encode_json(_without_class(data)), by_alias=True, by_name=True)
             if cls in _CONTAINERS:
                 return self._container(annotation)
-            if (hints := field_types(annotation)) is not None:
+            if (hints := codec_types.field_types(annotation)) is not None:
                 return self._model(cls, hints)
             if not isinstance(cls, type):
                 raise TypeError(f"{cls!r} is not a supported type")
@@ -96,7 +82,7 @@ class ConverterBuilder:
         return lambda data, _: decode(encode_json(data))
 
     def _container(self, annotation: Any) -> Convert:
-        cls, arguments = _CONTAINERS[class_of(annotation)], get_args(unwrap(annotation))
+        cls, arguments = _CONTAINERS[codec_types.class_of(annotation)], get_args(codec_types.unwrap(annotation))
         is_fixed = cls is tuple and ... not in arguments
         converters = [self.build(argument) for argument in arguments if argument is not ...]
         # msgspec checks the container itself, with its keys and constraints.
@@ -114,19 +100,22 @@ class ConverterBuilder:
         return convert
 
     def _model(self, cls: Any, hints: dict[str, Any]) -> Convert:
-        fields = {field.json_name: field for field in model_fields(cls) or [Field(name, name, name) for name in hints]}
+        fields = {
+            field.json_name: field
+            for field in codec_types.model_fields(cls) or [codec_types.Field(name, name, name) for name in hints]
+        }
         converters = {name: self.build(hint) for name, hint in hints.items()}
-        tag = struct_tag(cls)
+        tag = codec_types.struct_tag(cls)
         is_closed = issubclass(cls, msgspec.Struct) and cls.__struct_config__.forbid_unknown_fields
 
         def convert(data: Any, path: Path) -> Any:
-            if is_array_like(cls):
+            if codec_types.is_array_like(cls):
                 data = dict(zip([*tag, *fields], msgspec.convert(data, list), strict=False))
             data = msgspec.convert(data, dict)
             if (
                 any(data.get(name, value) != value for name, value in tag.items())
                 or any(name not in data for name in getattr(cls, "__required_keys__", ()))
-                or (is_closed and data.keys() - {*fields, *tag, CLASS_FIELD})
+                or (is_closed and data.keys() - {*fields, *tag, codec_types.CLASS_FIELD})
             ):
                 raise TypeMismatchError(f"object at {format_path(path)} does not have the fields of {cls.__name__}")
             values = [
@@ -145,13 +134,13 @@ class ConverterBuilder:
     def _union(self, members: list[Any]) -> Convert:
         """Decode a union regardless of the order of its members, which `typing` does not always preserve."""
         members = [member for member in members if member is not msgspec.UnsetType]
-        classes = [class_of(member) for member in members]
+        classes = [codec_types.class_of(member) for member in members]
         converters = [self.build(member) for member in members]
         self.named_classes.update(_classes_to_name(members))
         names = [getattr(cls, "__name__", "") for cls in classes]
 
         def convert(data: Any, path: Path) -> Any:
-            name = data.get(CLASS_FIELD) if type(data) is dict else None
+            name = data.get(codec_types.CLASS_FIELD) if type(data) is dict else None
             matches, errors = [], []
             for member_name, converter in zip(names, converters, strict=True):
                 if name in (None, member_name):
@@ -160,7 +149,7 @@ class ConverterBuilder:
                     except TypeMismatchError as error:
                         errors.append(f"{member_name}: {error}")
             if not matches:
-                details = "; ".join(errors) or f"unknown class in {CLASS_FIELD!r}"
+                details = "; ".join(errors) or f"unknown class in {codec_types.CLASS_FIELD!r}"
                 raise TypeMismatchError(f"value at {format_path(path)} matches no member of the union ({details})")
             return self._best_match(_without_class(data), matches, path)
 
@@ -183,28 +172,30 @@ class ConverterBuilder:
 
 def _classes_to_name(members: list[Any]) -> list[type]:
     """Return the models of a union that neither a tag nor a `Literal` field distinguishes from its other members."""
-    objects = [m for m in members if field_types(m) is not None or _CONTAINERS.get(class_of(m)) is dict]
+    objects = [
+        m for m in members if codec_types.field_types(m) is not None or _CONTAINERS.get(codec_types.class_of(m)) is dict
+    ]
     if len(objects) <= 1:
         return []
     literals = [
         {
-            name: get_args(unwrap(hint))
-            for name, hint in (field_types(member) or {}).items()
-            if class_of(hint) is Literal
+            name: get_args(codec_types.unwrap(hint))
+            for name, hint in (codec_types.field_types(member) or {}).items()
+            if codec_types.class_of(hint) is Literal
         }
-        | {name: (tag,) for name, tag in struct_tag(class_of(member)).items()}
+        | {name: (tag,) for name, tag in codec_types.struct_tag(codec_types.class_of(member)).items()}
         for member in objects
     ]
     for name in set(literals[0]).intersection(*literals):
         values = [value for fields in literals for value in fields[name]]
         if len(values) == len(set(values)):
             return []
-    return [class_of(member) for member in objects]
+    return [codec_types.class_of(member) for member in objects]
 
 
 def _without_class(data: Any) -> Any:
-    if type(data) is dict and CLASS_FIELD in data:
-        return {name: item for name, item in data.items() if name != CLASS_FIELD}
+    if type(data) is dict and codec_types.CLASS_FIELD in data:
+        return {name: item for name, item in data.items() if name != codec_types.CLASS_FIELD}
     return data
 
 

@@ -10,19 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._codec import types as codec_types
 from journal._codec.errors import Path, ValueRejectedError, format_path, key_path, rejected
-from journal._codec.types import (
-    CLASS_FIELD,
-    JSON_SCALARS,
-    TEXT_TYPES,
-    field_values,
-    is_array_like,
-    is_pydantic,
-    is_secret,
-    model_fields,
-    pydantic_adapter,
-    struct_tag,
-)
 from journal._limits import VALUE_DEPTH_MAX
 from journal.values import Cursor
 
@@ -45,7 +34,7 @@ class Encoder(msgspec.Struct, frozen=True):
         cls = value.__class__
         if len(path) > VALUE_DEPTH_MAX:
             raise ValueRejectedError(TOO_DEEP)
-        if cls in JSON_SCALARS or cls is msgspec.Raw:
+        if cls in codec_types.JSON_SCALARS or cls is msgspec.Raw:
             return _check_scalar(value, path)
         if isinstance(value, dict):
             return {
@@ -57,13 +46,19 @@ class Encoder(msgspec.Struct, frozen=True):
         if isinstance(value, Enum | Cursor):
             return self.to_json(value.value, path) if isinstance(value, Enum) else int(value)
         result = self._object_to_json(value, path)
-        return {CLASS_FIELD: cls.__name__, **result} if cls in self.named_classes and type(result) is dict else result
+        return (
+            {codec_types.CLASS_FIELD: cls.__name__, **result}
+            if cls in self.named_classes and type(result) is dict
+            else result
+        )
 
     def for_fields_of(self, cls: type) -> Encoder:
         """Return an encoder for a model's fields. pydantic supports more types than msgspec, such as `Path`."""
-        if not is_pydantic(cls):
+        if not codec_types.is_pydantic(cls):
             return self
-        return Encoder(functools.partial(pydantic_adapter(Any).dump_python, mode="json", fallback=self.hook))
+        return Encoder(
+            functools.partial(codec_types.pydantic_adapter(Any).dump_python, mode="json", fallback=self.hook)
+        )
 
     def _items_to_json(self, items: Iterable[Any], path: Path) -> list[Any]:
         classes = set(map(type, items))
@@ -81,18 +76,18 @@ class Encoder(msgspec.Struct, frozen=True):
 
     def _object_to_json(self, value: Any, path: Path) -> Any:
         cls = value.__class__
-        if (fields := model_fields(cls)) is not None and not is_pydantic(cls):
-            result = struct_tag(cls)
+        if (fields := codec_types.model_fields(cls)) is not None and not codec_types.is_pydantic(cls):
+            result = codec_types.struct_tag(cls)
             for field in fields:
                 item = getattr(value, field.name, msgspec.UNSET)
                 if item is not msgspec.UNSET and item is not field.omitted:
                     result[field.json_name] = self.to_json(item, (*path, field.name))
-            return list(result.values()) if is_array_like(cls) else result
+            return list(result.values()) if codec_types.is_array_like(cls) else result
         try:
-            if cls in TEXT_TYPES:
+            if cls in codec_types.TEXT_TYPES:
                 return msgspec.to_builtins(value)
-            if is_pydantic(cls):
-                dumped = pydantic_adapter(cls).dump_python(
+            if codec_types.is_pydantic(cls):
+                dumped = codec_types.pydantic_adapter(cls).dump_python(
                     value, mode="json", by_alias=self.by_alias, round_trip=True, warnings=False
                 )
                 replacement = self._amend(value, dumped)
@@ -107,9 +102,9 @@ class Encoder(msgspec.Struct, frozen=True):
 
     def _amend(self, value: Any, dumped: Any) -> Any:
         """Correct pydantic's output, which masks secrets, leaves sets unsorted and loses which fields were set."""
-        if type(value) in JSON_SCALARS:
+        if type(value) in codec_types.JSON_SCALARS:
             return dumped
-        if type(dumped) is str and is_secret(value) and dumped in str(value):  # masked
+        if type(dumped) is str and codec_types.is_secret(value) and dumped in str(value):  # masked
             secret = value.get_secret_value()
             return secret.decode() if isinstance(secret, bytes) else secret
         if getattr(value, "__pydantic_root_model__", False):
@@ -120,9 +115,9 @@ class Encoder(msgspec.Struct, frozen=True):
         if isinstance(value, dict) and type(dumped) is dict and len(value) == len(dumped):
             return dict(zip(dumped, map(self._amend, value.values(), dumped.values()), strict=True))
         if type(dumped) is dict:
-            values = field_values(value)
+            values = codec_types.field_values(value)
             assigned = getattr(value, "model_fields_set", values)
-            for field in model_fields(value.__class__) or ():
+            for field in codec_types.model_fields(value.__class__) or ():
                 key = field.json_name if self.by_alias else field.name
                 # An optional field stays unset, because SDKs and partial updates rely on `exclude_unset`.
                 if values[field.name] is field.omitted and field.name not in assigned:

@@ -18,20 +18,12 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import astuple
 
+from journal._codec import types as codec_types
 from journal._codec.canonical import canonical_form, plain_form
 from journal._codec.comparison import are_identical, check_preserved
 from journal._codec.decoding import ConverterBuilder, DecodeHook, mismatch
 from journal._codec.encoding import TOO_DEEP, EncodeHook, Encoder, encode_json
 from journal._codec.errors import TypeMismatchError, ValueRejectedError
-from journal._codec.types import (
-    CACHED_TYPES_MAX,
-    SCALARS,
-    class_of,
-    describe_schema,
-    model_fields,
-    native_parts,
-    union_members,
-)
 from journal._limits import VALUE_DEPTH_MAX
 
 __all__ = ["DIGEST_BYTES", "Codec", "TypeCodec", "TypeMismatchError", "ValueRejectedError", "decode_json"]
@@ -70,7 +62,7 @@ class Codec:
     def __init__(self, enc_hook: EncodeHook | None = None, dec_hook: DecodeHook | None = None) -> None:
         self._encoder = Encoder(enc_hook)
         self._create = functools.partial(TypeCodec, enc_hook=enc_hook, dec_hook=dec_hook)
-        self._cached = functools.lru_cache(CACHED_TYPES_MAX)(self._create)
+        self._cached = functools.lru_cache(codec_types.CACHED_TYPES_MAX)(self._create)
         self.json = self._create(Any)
 
     def of(self, annotation: Any, name: str) -> TypeCodec:
@@ -117,7 +109,7 @@ class TypeCodec:
     """
 
     def __init__(self, annotation: Any, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None) -> None:
-        parts = native_parts(annotation)
+        parts = codec_types.native_parts(annotation)
         builder = ConverterBuilder(enc_hook, dec_hook)
         self.type = annotation
         self.is_native = parts is not None
@@ -138,8 +130,8 @@ class TypeCodec:
         )
         self._field_getters = {
             cls: astuple if issubclass(cls, msgspec.Struct) else attrgetter("__module__", *(f.name for f in fields))
-            for cls in map(class_of, union_members(annotation))
-            if (fields := model_fields(cls))
+            for cls in map(codec_types.class_of, codec_types.union_members(annotation))
+            if (fields := codec_types.model_fields(cls))
         }  # "__module__" makes `attrgetter` return a tuple even for one field
         self._can_marshal = all(
             isinstance(part, _MARSHAL_TYPES) or getattr(part, "cls", None) in self._field_getters
@@ -151,7 +143,7 @@ class TypeCodec:
     def schema_hash(self) -> bytes:
         """A hash of the type's structure. Renaming or moving a class does not change it."""
         if self._schema_hash is None:  # `cached_property` takes a lock on Python 3.11, which is unsafe across a fork
-            form = canonical_form(describe_schema(self.type), self._encoder)
+            form = canonical_form(codec_types.describe_schema(self.type), self._encoder)
             self._schema_hash = sha256(form).digest()[:DIGEST_BYTES]
         return self._schema_hash
 
@@ -198,7 +190,7 @@ class TypeCodec:
                     left, right = (getter(value), getter(decoded)) if getter else ((value,), (decoded,))
                     if self._can_marshal:
                         is_identical = marshal.dumps(left, _MARSHAL_VERSION) == marshal.dumps(right, _MARSHAL_VERSION)
-                    elif SCALARS.issuperset(classes := [*map(type, left)]):
+                    elif codec_types.SCALARS.issuperset(classes := [*map(type, left)]):
                         is_identical = left == right and classes == [*map(type, right)]
                     else:
                         is_identical = are_identical([*left], [*right])

@@ -11,25 +11,14 @@ from functools import partial
 from operator import methodcaller
 from typing import Any, Final
 
+from journal import _records, _store, errors
 from journal._codec.keys import decode_key
+from journal._core import requests
 from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
-from journal._core.requests import Callback, CallbackError, Context, Join, Log, Read, Spawn, Steps
 from journal._core.validation import check_function, check_int, check_stream, is_coroutine_function
-from journal._records import ACCEPTED, AT_MOST_ONCE, FAILED, IDEMPOTENT, INTENT, UNCERTAIN
-from journal._store import PASSED, Decision, Reader, Row, SpaceClass, Write, pack_u64, scan_all, shorten
-from journal.errors import (
-    CorruptRecordError,
-    EffectConflictError,
-    EffectFailedError,
-    EffectInFlightError,
-    EffectPrunedError,
-    EffectUnresolvedError,
-    JournalUnavailableError,
-    Key,
-)
 from journal.values import Committed, Cursor
 from recovery import Intent, Settled
 from recovery.walker import ANSWERS, Operation, PlannedEffect, Status, Walker
@@ -38,16 +27,16 @@ _PROGRESS_SECONDS: Final = 0.1
 """The shortest time between two calls of `progress`."""
 
 _STOP_REASONS: Final[dict[type, str]] = {
-    EffectFailedError: "failed",
-    EffectUnresolvedError: "unresolved",
-    EffectInFlightError: "in_flight",
-    EffectConflictError: "conflict",
-    CorruptRecordError: "corrupt",
+    errors.EffectFailedError: "failed",
+    errors.EffectUnresolvedError: "unresolved",
+    errors.EffectInFlightError: "in_flight",
+    errors.EffectConflictError: "conflict",
+    errors.CorruptRecordError: "corrupt",
 }
 
 
 def recover(
-    ctx: Context,
+    ctx: requests.Context,
     hooks: Hooks,
     from_cursor: Any,
     *,
@@ -59,7 +48,7 @@ def recover(
     concurrency: Any,
     limit: Any,
     progress: Any,
-) -> Steps[Settled]:
+) -> requests.Steps[Settled]:
     """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
     cursor = check_int(from_cursor, "from_cursor")
     check_int(concurrency, "concurrency", 1)
@@ -80,14 +69,19 @@ def recover(
     return _drain_first(ctx, hooks, walk) if ctx.drains_outbox else walk
 
 
-def _drain_first(ctx: Context, hooks: Hooks, walk: Steps[Settled]) -> Steps[Settled]:
+def _drain_first(ctx: requests.Context, hooks: Hooks, walk: requests.Steps[Settled]) -> requests.Steps[Settled]:
     yield from outbox.drain(ctx, hooks)
     return (yield from walk)
 
 
 class _Recovery(Walker):
     def __init__(
-        self, ctx: Context, pages: Iterator[list[Committed]], stream: str | None, finds_orphans: bool, *arguments: Any
+        self,
+        ctx: requests.Context,
+        pages: Iterator[list[Committed]],
+        stream: str | None,
+        finds_orphans: bool,
+        *arguments: Any,
     ) -> None:
         super().__init__(*arguments)
         self._ctx = ctx
@@ -100,22 +94,24 @@ class _Recovery(Walker):
         self._unfinished: dict[Any, list[bytes]] | None = None
         self._passed: set[bytes] = set()
 
-    def begin(self) -> Steps[None]:
-        self._head = yield Read(partial(reading.check_readable, stream=self._stream, cursor=self.window.cursor))
+    def begin(self) -> requests.Steps[None]:
+        self._head = yield requests.Read(
+            partial(reading.check_readable, stream=self._stream, cursor=self.window.cursor)
+        )
 
-    def finish(self, settled: Settled) -> Steps[None]:
+    def finish(self, settled: Settled) -> requests.Steps[None]:
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
             fields |= {name: getattr(stop, name) for name in ("position", "stream", "op_id", "key", "reason")}
-            yield Log("warning", "recovery_stopped", fields)
+            yield requests.Log("warning", "recovery_stopped", fields)
         else:
-            yield Log("info", "recovery_settled", fields)
+            yield requests.Log("info", "recovery_settled", fields)
 
-    def read_page(self) -> Steps[list[Committed]]:
+    def read_page(self) -> requests.Steps[list[Committed]]:
         if self._read_error is not None:
             raise self._read_error
         try:
-            page: list[Committed] = yield Read(lambda _: next(self._pages, []), is_long=True)
+            page: list[Committed] = yield requests.Read(lambda _: next(self._pages, []), is_long=True)
         except Exception as error:
             self._read_error = error
             raise
@@ -126,11 +122,11 @@ class _Recovery(Walker):
 
     def prepare(self, intent: Intent, position: int) -> EffectCall:
         is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
-        return new_call(self._ctx, intent, IDEMPOTENT if is_repeatable else AT_MOST_ONCE, position)
+        return new_call(self._ctx, intent, _records.IDEMPOTENT if is_repeatable else _records.AT_MOST_ONCE, position)
 
-    def prefetch(self, operations: list[Operation]) -> Steps[None]:
+    def prefetch(self, operations: list[Operation]) -> requests.Steps[None]:
         if self._unfinished is None:
-            self._unfinished = yield Read(self._read_unfinished, is_long=True)
+            self._unfinished = yield requests.Read(self._read_unfinished, is_long=True)
         if unfinished := self._unfinished:
             for operation in operations:
                 committed = operation.committed
@@ -140,90 +136,90 @@ class _Recovery(Walker):
         effects = [effect for operation in operations for effect in operation.effects]
         if not effects:
             return
-        with contextlib.suppress(CorruptRecordError):  # The affected effect raises it again in its turn.
-            rows = yield Read(methodcaller("get", [effect.call.row_key for effect in effects]), is_long=True)
+        with contextlib.suppress(errors.CorruptRecordError):  # The affected effect raises it again in its turn.
+            rows = yield requests.Read(methodcaller("get", [effect.call.row_key for effect in effects]), is_long=True)
             for effect, row in zip(effects, rows, strict=True):
                 if row is not None:
-                    if row.record.phase is ACCEPTED and not effect.call.mismatch(row.record):
+                    if row.record.phase is _records.ACCEPTED and not effect.call.mismatch(row.record):
                         effect.is_accepted = True
                     else:
                         effect.call.hint = row
 
-    def _read_unfinished(self, reader: Reader) -> dict[Any, list[bytes]]:
+    def _read_unfinished(self, reader: _store.Reader) -> dict[Any, list[bytes]]:
         """Return the encoded keys of the effects that `on_unresolved` passed or that may be orphaned, by operation.
 
         An operation appears under its position, under `(stream, epoch, op_id)`, or under both.
         """
         keys: dict[Any, list[bytes]] = defaultdict(list)
-        for row in scan_all(reader, PASSED):
+        for row in _store.scan_all(reader, _store.PASSED):
             if row.problem is None:
                 keys[int.from_bytes(row.key[1:9])].append(row.value)
                 self._passed.add(row.key)
-        for row in ledger.scan_phases(reader, INTENT, FAILED) if self._finds_orphans else ():
+        for row in ledger.scan_phases(reader, _records.INTENT, _records.FAILED) if self._finds_orphans else ():
             if row.problem is None and ledger.may_have_happened(row.record):
                 for link in (row.record.operation, decode_key(row.record.key)[:3]):
                     keys[link].append(row.record.key)
         return keys
 
-    def look_up(self, effect: PlannedEffect) -> Steps[Status]:
+    def look_up(self, effect: PlannedEffect) -> requests.Steps[Status]:
         call: EffectCall = effect.call
         try:
             state = call.hint = yield call.read_state()
             record = ledger.record_of(state)
-        except EffectPrunedError:
+        except errors.EffectPrunedError:
             return Status("reused" if (yield from _matches_tombstone(call)) else "unfinished")
-        except CorruptRecordError:
+        except errors.CorruptRecordError:
             return Status("unfinished")
         if record is None:
             return Status("new")
         if state.record.phase not in ledger.SETTLED or call.mismatch(state.record):
             return Status("unfinished", record)
-        return Status("reused") if state.record.phase is ACCEPTED else _uncertain(call, state)
+        return Status("reused") if state.record.phase is _records.ACCEPTED else _uncertain(call, state)
 
-    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Row]:
+    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> requests.Steps[_store.Row]:
         call: EffectCall = effect.call
         call.following, call.check_halted = following.call if following else None, self.check_halted
         return call.settle()
 
-    def status_of(self, effect: PlannedEffect, state: Row) -> Status:
+    def status_of(self, effect: PlannedEffect, state: _store.Row) -> Status:
         call: EffectCall = effect.call
         call.following = None
-        return _uncertain(call, state) if state.record.phase is UNCERTAIN else Status(call.how)
+        return _uncertain(call, state) if state.record.phase is _records.UNCERTAIN else Status(call.how)
 
-    def status_of_error(self, effect: PlannedEffect, error: Exception) -> Steps[Status]:
-        if isinstance(error, CallbackError):
+    def status_of_error(self, effect: PlannedEffect, error: Exception) -> requests.Steps[Status]:
+        if isinstance(error, requests.CallbackError):
             return Status("failed", error=error.error)
-        if isinstance(error, EffectPrunedError):
+        if isinstance(error, errors.EffectPrunedError):
             return Status("reused") if (yield from _matches_tombstone(effect.call)) else Status("conflict", error=error)
         if type(error) in _STOP_REASONS:
-            if isinstance(error.__cause__, JournalUnavailableError):
+            if isinstance(error.__cause__, errors.JournalUnavailableError):
                 raise error.__cause__ from None
             return Status(_STOP_REASONS[type(error)], error=error)
         raise error
 
-    def withdraw(self, effects: list[PlannedEffect]) -> Steps[None]:
+    def withdraw(self, effects: list[PlannedEffect]) -> requests.Steps[None]:
         for effect in effects:
             yield from effect.call.withdraw()
 
-    def find_orphan(self, operation: Operation) -> Steps[Key | None]:
+    def find_orphan(self, operation: Operation) -> requests.Steps[errors.Key | None]:
         if not self._finds_orphans or not operation.unfinished:
             return None
         for key in sorted({*operation.unfinished} - {effect.call.encoded_key for effect in operation.effects}):
-            with contextlib.suppress(EffectPrunedError, CorruptRecordError):
-                state = yield Read(partial(ledger.read_state, encoded_key=key))
+            with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
+                state = yield requests.Read(partial(ledger.read_state, encoded_key=key))
                 is_open = ledger.phase_of(state) in ("intent", "failed") and ledger.may_have_happened(state.record)
                 if is_open and (yield from running_owner(self._ctx, state)) is None:
                     return decode_key(key)
         return None
 
-    def mark_passed(self, effect: PlannedEffect) -> Steps[None]:
+    def mark_passed(self, effect: PlannedEffect) -> requests.Steps[None]:
         call: EffectCall = effect.call
         mark = _passed_key(call.operation, call.encoded_key)
         now = self._ctx.now()
 
-        def decide(reader: Reader, _: Any) -> Write:
-            write = Write()
-            with contextlib.suppress(EffectPrunedError, CorruptRecordError):
+        def decide(reader: _store.Reader, _: Any) -> _store.Write:
+            write = _store.Write()
+            with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
                 state = ledger.read_state(reader, call.encoded_key)
                 if ledger.phase_of(state) == "none":
                     write = ledger.advance(state, [call.passed_event(state, now)])
@@ -231,40 +227,40 @@ class _Recovery(Walker):
                 write.rows = [*write.rows, (mark, call.encoded_key)]
             return write
 
-        yield Decision(decide)
+        yield _store.Decision(decide)
 
-    def unmark_passed(self, operation: Operation) -> Steps[None]:
+    def unmark_passed(self, operation: Operation) -> requests.Steps[None]:
         # If consumers share the stream, the other keys were passed by another consumer.
         keys = operation.unfinished if self._finds_orphans else [one.call.encoded_key for one in operation.effects]
         if marks := self._passed.intersection(_passed_key(operation.committed.position, key) for key in keys):
-            yield Write(rows=[(mark, None) for mark in marks], space_class=SpaceClass.CLEANUP)
+            yield _store.Write(rows=[(mark, None) for mark in marks], space_class=_store.SpaceClass.CLEANUP)
 
-    def call(self, function: Callable[..., Any], *arguments: Any) -> Steps[Any]:
-        return (yield Callback(function, arguments))
+    def call(self, function: Callable[..., Any], *arguments: Any) -> requests.Steps[Any]:
+        return (yield requests.Callback(function, arguments))
 
-    def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> Steps[None]:
+    def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> requests.Steps[None]:
         is_async = self._ctx.is_async
         is_plain = not is_coroutine_function(function)
         while len(results) < len(items):
             if is_plain:
-                result = yield Callback(_call_until_awaitable, (function, items, results, is_async))
+                result = yield requests.Callback(_call_until_awaitable, (function, items, results, is_async))
             else:
-                result = yield Callback(function, (items[len(results)],))
+                result = yield requests.Callback(function, (items[len(results)],))
             results.append(result)
 
-    def report(self, progress: Callable[..., Any], *, is_last: bool) -> Steps[None]:
+    def report(self, progress: Callable[..., Any], *, is_last: bool) -> requests.Steps[None]:
         now = self._ctx.monotonic()
         if is_last or now - self._reported_at >= _PROGRESS_SECONDS:
             self._reported_at = now
             cursor = Cursor(self.window.cursor)
-            head = yield Read(reading.head)
-            yield Callback(progress, (cursor, head))
+            head = yield requests.Read(reading.head)
+            yield requests.Callback(progress, (cursor, head))
 
-    def spawn(self, steps: Steps[None], operation: Operation) -> Steps[None]:
-        yield Spawn(steps, operation)
+    def spawn(self, steps: requests.Steps[None], operation: Operation) -> requests.Steps[None]:
+        yield requests.Spawn(steps, operation)
 
-    def join(self) -> Steps[Any]:
-        return (yield Join())
+    def join(self) -> requests.Steps[Any]:
+        return (yield requests.Join())
 
 
 def _call_until_awaitable(function: Callable[[Any], Any], items: list[Any], results: list[Any], is_async: bool) -> Any:
@@ -281,16 +277,18 @@ def _call_until_awaitable(function: Callable[[Any], Any], items: list[Any], resu
 
 
 def _passed_key(position: int, encoded_key: bytes) -> bytes:
-    return PASSED + pack_u64(position) + shorten(encoded_key)
+    return _store.PASSED + _store.pack_u64(position) + _store.shorten(encoded_key)
 
 
-def _matches_tombstone(call: EffectCall) -> Steps[bool]:
+def _matches_tombstone(call: EffectCall) -> requests.Steps[bool]:
     """Return whether the call's key belongs to a pruned effect that had the same guarantee as the call."""
-    _, tombstone, _ = yield Read(methodcaller("get", ledger.row_keys(call.encoded_key)))
+    _, tombstone, _ = yield requests.Read(methodcaller("get", ledger.row_keys(call.encoded_key)))
     return tombstone is not None and tombstone.record.guarantee is call.guarantee
 
 
-def _uncertain(call: EffectCall, state: Row) -> Status:
+def _uncertain(call: EffectCall, state: _store.Row) -> Status:
     record = ledger.record_of(state)
-    error = EffectUnresolvedError(call.key, "uncertain", record) if call.guarantee is IDEMPOTENT else None
+    error = (
+        errors.EffectUnresolvedError(call.key, "uncertain", record) if call.guarantee is _records.IDEMPOTENT else None
+    )
     return Status("uncertain", record, error)

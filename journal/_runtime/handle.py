@@ -12,6 +12,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol, TypeVar
 
+from journal import _records, _store
 from journal._codec.keys import encode_key
 from journal._codec.payloads import Codec
 from journal._core.effects import late
@@ -23,7 +24,6 @@ from journal._core.requests import Context
 from journal._core.validation import check_bool, check_function, check_int, check_time
 from journal._imports import import_late
 from journal._limits import MAP_BYTES_MAX, MAP_BYTES_MIN
-from journal._records import CLEARED, FAILED, FORMAT_VERSION, INTENT, RELEASED, UNCERTAIN
 from journal._runtime.group_commit import GroupCommit
 from journal._runtime.logs import EventLog, check_logger
 from journal._runtime.singleflight import SingleFlight
@@ -31,25 +31,6 @@ from journal._runtime.state_cache import StateCache
 from journal._runtime.threads import ThreadCall, ThreadPool, Wakeup
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.memory import MemoryStore
-from journal._store import (
-    CURSORS,
-    EFFECTS,
-    IDENTITIES,
-    OPEN,
-    OUTBOX,
-    PRUNED,
-    REFUSED,
-    STEPS,
-    STREAMS,
-    Maintenance,
-    Pending,
-    Receipt,
-    Row,
-    Store,
-    read_restored,
-    scan_all,
-    shorten,
-)
 from journal.errors import (
     CorruptRecordError,
     JournalClosedError,
@@ -63,7 +44,7 @@ from recovery.retry import to_seconds
 T = TypeVar("T")
 
 
-class _Backend(Store, Maintenance, Protocol):
+class _Backend(_store.Store, _store.Maintenance, Protocol):
     pass
 
 
@@ -132,7 +113,9 @@ class Handle:
         )
         if not readonly:  # A local journal has entries only if it was copied from PostgreSQL.
             with contextlib.suppress(CorruptRecordError):
-                self.ctx.drains_outbox = self.store.is_remote or bool(self.store.scan(OUTBOX, REFUSED + b"\xff", 1))
+                self.ctx.drains_outbox = self.store.is_remote or bool(
+                    self.store.scan(_store.OUTBOX, _store.REFUSED + b"\xff", 1)
+                )
         self.wait_timeout = wait_timeout
         self.inline_reconcile: bool = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
@@ -141,7 +124,7 @@ class Handle:
         self.log = EventLog(options.logger, self.store.journal_id)
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
-        if self.store.is_restored and not readonly and (mark := read_restored(self.store)):
+        if self.store.is_restored and not readonly and (mark := _store.read_restored(self.store)):
             self.log.emit("warning", "journal_restored", incarnation=mark.incarnation, head=mark.head)
         if remote is not None:
             remote.session.on_restored, remote.on_heartbeat = self._on_restored, self._on_heartbeat
@@ -165,10 +148,12 @@ class Handle:
         Otherwise other hosts would wait for these effects until this handle closes.
         """
         try:
-            for row in scan_all(self.store, OPEN):
-                is_own = row.problem is None and row.record.phase is INTENT and row.record.owner == self.store.owner
-                if is_own and EFFECTS + shorten(row.record.key) not in self.in_flight.calls:
-                    release = follow(row, RELEASED, self.ctx.now(), reason="outcome-unrecorded")
+            for row in _store.scan_all(self.store, _store.OPEN):
+                is_own = (
+                    row.problem is None and row.record.phase is _records.INTENT and row.record.owner == self.store.owner
+                )
+                if is_own and _store.EFFECTS + _store.shorten(row.record.key) not in self.in_flight.calls:
+                    release = follow(row, _records.RELEASED, self.ctx.now(), reason="outcome-unrecorded")
                     late.postpone(self.ctx, row.record, release)
         except JournalError:
             self._may_have_lost_outcomes = True
@@ -176,11 +161,11 @@ class Handle:
 
     def _commit_unsent(self) -> None:
         """Try to end the intents that were left open because the server was unavailable."""
-        writes = [Pending(late.commit_decision(self.ctx, unsent)) for unsent in self.ctx.unsent.copy().values()]
+        writes = [_store.Pending(late.commit_decision(self.ctx, unsent)) for unsent in self.ctx.unsent.copy().values()]
         if writes and self.store.closed_reason is None:
             self.group.commit(writes)
         for write in writes:
-            if isinstance(write.result, Receipt):
+            if isinstance(write.result, _store.Receipt):
                 late.mark_sent(self.ctx, write.result.write.answer)
                 self.log.committed(write.result, None)
 
@@ -199,7 +184,7 @@ class Handle:
         """Act like `check`, and also raise `JournalReadonlyError` if the handle is read-only."""
         self.check(True)
 
-    def reusable(self, call: EffectCall) -> Row | None:
+    def reusable(self, call: EffectCall) -> _store.Row | None:
         """Return an effect's state if it is settled and can be read without waiting."""
         self.check()
         try:
@@ -221,11 +206,11 @@ class Handle:
         """Return whether a step's result can be read without waiting."""
         self.check()
         try:
-            return self.store.peek(STEPS + shorten(encode_key(key))) is not None
+            return self.store.peek(_store.STEPS + _store.shorten(encode_key(key))) is not None
         except CorruptRecordError:
             return False
 
-    def read(self, function: Callable[[Store], T]) -> T:
+    def read(self, function: Callable[[_store.Store], T]) -> T:
         """Call a function that reads from the store, and log any corruption that it finds."""
         self.check()
         try:
@@ -267,23 +252,23 @@ class Handle:
         map_bytes, used_bytes, file_bytes = self.store.sizes()
         return Stats(
             journal_id=self.store.journal_id,
-            format_version=FORMAT_VERSION,
+            format_version=_records.FORMAT_VERSION,
             head=self.store.head(),
-            operations=count(IDENTITIES),
-            streams=count(STREAMS),
-            effects=count(EFFECTS) + count(OPEN) - count(phase_prefix(CLEARED)),
-            unfinished=count(OPEN) + count(phase_prefix(FAILED)),
-            uncertain=count(phase_prefix(UNCERTAIN)),
-            steps=count(STEPS),
-            cursors=count(CURSORS),
+            operations=count(_store.IDENTITIES),
+            streams=count(_store.STREAMS),
+            effects=count(_store.EFFECTS) + count(_store.OPEN) - count(phase_prefix(_records.CLEARED)),
+            unfinished=count(_store.OPEN) + count(phase_prefix(_records.FAILED)),
+            uncertain=count(phase_prefix(_records.UNCERTAIN)),
+            steps=count(_store.STEPS),
+            cursors=count(_store.CURSORS),
             map_bytes=map_bytes,
             used_bytes=used_bytes,
             file_bytes=file_bytes,
             commits=self.group.commit_count,
             entries=self.group.write_count,
-            pruned=count(PRUNED),
-            outbox_waiting=count(OUTBOX),
-            outbox_refused=count(REFUSED),
+            pruned=count(_store.PRUNED),
+            outbox_waiting=count(_store.OUTBOX),
+            outbox_refused=count(_store.REFUSED),
         )
 
     def backup(self, directory: str | os.PathLike[str]) -> Cursor:

@@ -11,36 +11,22 @@ from typing import Any, Final
 
 import structlog  # Not on first use: a child that is forked during an import would deadlock on the import lock.
 
+from journal import _records
 from journal._codec.keys import decode_key, encode_key, key_text
 from journal._core.maintenance.entries import describe
-from journal._records import (
-    ACCEPTED,
-    INTENT,
-    CallRecord,
-    CompactionRecord,
-    EffectEntry,
-    EventRecord,
-    JobRecord,
-    LogRecord,
-    OperationRecord,
-    Phase,
-    ResetRecord,
-    StepRecord,
-    kind_of,
-)
 from journal._store import Receipt
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 
 _LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 EFFECT_EVENTS: Final = {
-    Phase.INTENT: ("info", "effect_intended"),
-    Phase.ACCEPTED: ("info", "effect_accepted"),
-    Phase.UNCERTAIN: ("warning", "effect_uncertain"),
-    Phase.FAILED: ("warning", "effect_failed"),
-    Phase.RELEASED: ("warning", "effect_unresolved"),
-    Phase.CLEARED: ("info", "effect_cleared"),
-    Phase.LATE: ("warning", "effect_reported_late"),
+    _records.Phase.INTENT: ("info", "effect_intended"),
+    _records.Phase.ACCEPTED: ("info", "effect_accepted"),
+    _records.Phase.UNCERTAIN: ("warning", "effect_uncertain"),
+    _records.Phase.FAILED: ("warning", "effect_failed"),
+    _records.Phase.RELEASED: ("warning", "effect_unresolved"),
+    _records.Phase.CLEARED: ("info", "effect_cleared"),
+    _records.Phase.LATE: ("warning", "effect_reported_late"),
 }
 JOB_EVENTS: Final = {
     "pending": "job_queued",
@@ -75,15 +61,19 @@ class EventLog:
         records = receipt.write.records
         if not self.is_enabled(logging.INFO):
             for record in records:
-                if type(record) is EffectEntry and record.phase is not INTENT and record.phase is not ACCEPTED:
+                if (
+                    type(record) is _records.EffectEntry
+                    and record.phase is not _records.INTENT
+                    and record.phase is not _records.ACCEPTED
+                ):
                     break
-                if type(record) is JobRecord and record.error:
+                if type(record) is _records.JobRecord and record.error:
                     break
             else:
                 return
         for index, record in enumerate(records):
             level, event, fields = _describe(record, receipt.sequence + index, milliseconds(seconds))
-            self.emit(level, event, position=receipt.position + index, **fields, kind=kind_of(record))
+            self.emit(level, event, position=receipt.position + index, **fields, kind=_records.kind_of(record))
 
     def failed(self, error: BaseException) -> None:
         """Log an exception if it is a storage failure."""
@@ -99,33 +89,33 @@ def milliseconds(seconds: float | None) -> float | None:
     return None if seconds is None else round(seconds * 1_000, 3)
 
 
-def _describe(record: LogRecord, sequence: int, elapsed_ms: float | None) -> tuple[str, str, dict[str, Any]]:
+def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | None) -> tuple[str, str, dict[str, Any]]:
     match record:
-        case EffectEntry():
+        case _records.EffectEntry():
             return *EFFECT_EVENTS[record.phase], {
                 "key": decode_key(record.key),
                 "attempt": record.attempts,
                 "via": record.via and record.via.label,
                 "reason": record.reason,
                 "error": record.error,
-                "elapsed_ms": None if record.phase is INTENT else elapsed_ms,
+                "elapsed_ms": None if record.phase is _records.INTENT else elapsed_ms,
             }
-        case OperationRecord():
+        case _records.OperationRecord():
             fields = {"stream": record.stream, "sequence": sequence, "op_id": record.op_id, "actor": record.actor}
             return "info", "operation_committed", fields
-        case StepRecord():
+        case _records.StepRecord():
             return "info", "step_recorded", {"key": decode_key(record.key), "elapsed_ms": elapsed_ms}
-        case JobRecord(result=b""):
+        case _records.JobRecord(result=b""):
             return "info", "job_erased", describe(record)
-        case JobRecord():
+        case _records.JobRecord():
             return "warning" if record.error else "info", JOB_EVENTS[record.status], describe(record)
-        case CallRecord():
+        case _records.CallRecord():
             return "info", "call_recorded", describe(record)
-        case EventRecord():
+        case _records.EventRecord():
             return "info", "wait_expired" if record.value is None else "event_delivered", describe(record)
-        case CompactionRecord():
+        case _records.CompactionRecord():
             return "info", "stream_compacted", {"stream": record.stream, "floor": record.through}
-        case ResetRecord():
+        case _records.ResetRecord():
             return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
     raise AssertionError(f"{type(record).__name__} is never appended")
 

@@ -13,26 +13,8 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from journal import _store
 from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
-from journal._store import (
-    INDEX_TABLES,
-    STREAMS,
-    Basis,
-    Conflict,
-    Decision,
-    OperationPage,
-    OwnerStatus,
-    Pending,
-    Reader,
-    Receipt,
-    Row,
-    Write,
-    index_keys,
-    operation_json,
-    pack_u64,
-    prefix_end,
-    superseded,
-)
 from journal.errors import JournalClosedError
 from journal.values import Finding
 
@@ -67,29 +49,29 @@ class MemoryStore:
         with self._snapshot():
             return len(self._log)
 
-    def get(self, keys: Sequence[bytes]) -> list[Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
         with self._snapshot():
             return [self._row(key) if key in self._rows else None for key in keys]
 
-    def peek(self, key: bytes) -> Row | None:
+    def peek(self, key: bytes) -> _store.Row | None:
         return self.get([key])[0]
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
         with self._snapshot():
             first = bisect.bisect_left(self._sorted_keys, start)
             return [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
 
-    def read_log(self, after: int, limit: int) -> list[Row]:
+    def read_log(self, after: int, limit: int) -> list[_store.Row]:
         with self._snapshot():
-            return [Row(b"", *entry) for entry in enumerate(self._log[after : after + limit], after + 1)]
+            return [_store.Row(b"", *entry) for entry in enumerate(self._log[after : after + limit], after + 1)]
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         with self._snapshot():
             positions = self._operations.get(stream, [])
             first = bisect.bisect_right(positions, after)
             page = positions[first : first + limit]
-            operations = [operation_json(position, self._log[position - 1]) for position in page]
-            return OperationPage(operations, max(page, default=after), first + limit >= len(positions))
+            operations = [_store.operation_json(position, self._log[position - 1]) for position in page]
+            return _store.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
 
     def last_operation(self, stream: str, through: int) -> int:
         with self._snapshot():
@@ -97,22 +79,22 @@ class MemoryStore:
             count = bisect.bisect_right(positions, through)
             return positions[count - 1] if count else 0
 
-    def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
+    def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
         cache: dict[Any, Any] = {}
         for pending in take():
             request = pending.request
             try:
-                write = request.decide(self, cache) if isinstance(request, Decision) else request
+                write = request.decide(self, cache) if isinstance(request, _store.Decision) else request
             except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
                 pending.result = error
             else:
                 with self._snapshot():
                     pending.result = self._apply(write)
 
-    def _apply(self, write: Write) -> Receipt | Conflict:
+    def _apply(self, write: _store.Write) -> _store.Receipt | _store.Conflict:
         rows = self.get(list(write.guards))
         if [row.position if row else 0 for row in rows] != list(write.guards.values()):
-            return Conflict(rows)
+            return _store.Conflict(rows)
         first = len(self._log) + 1
         for key, value in write.rows:
             if value is None:
@@ -123,32 +105,36 @@ class MemoryStore:
             self._append(record)
         for position, record in write.rewrites:
             self._log[position - 1] = record
-            for key in index_keys(record) if isinstance(record, PrunedRecord) else ():
+            for key in _store.index_keys(record) if isinstance(record, PrunedRecord) else ():
                 self._put(key, position)
         sequences = (record.sequence for record in self._log[first - 1 :] if isinstance(record, OperationRecord))
-        return Receipt(write, first, next(sequences, 0))
+        return _store.Receipt(write, first, next(sequences, 0))
 
     def _append(self, record: LogRecord) -> None:
         position = len(self._log) + 1
         if isinstance(record, OperationRecord):
-            key = STREAMS + record.stream.encode()
+            key = _store.STREAMS + record.stream.encode()
             sequence = int.from_bytes(self._rows.get(key, (0, None))[1] or b"") + 1
             record = msgspec.structs.replace(record, sequence=sequence)
-            self._put(key, position, pack_u64(sequence))
+            self._put(key, position, _store.pack_u64(sequence))
             self._operations[record.stream].append(position)
             self._operations[None].append(position)
         elif isinstance(record, ResetRecord):
-            self._put(STREAMS + record.stream.encode(), position, pack_u64(0))
+            self._put(_store.STREAMS + record.stream.encode(), position, _store.pack_u64(0))
         elif getattr(record, "previous", 0) == PRECEDING:
-            for key in index_keys(self._log[-1]):
+            for key in _store.index_keys(self._log[-1]):
                 self._delete(key)
         self._log.append(record)
-        for key in index_keys(record):
+        for key in _store.index_keys(record):
             self._put(key, position)
 
-    def _row(self, key: bytes) -> Row:
+    def _row(self, key: bytes) -> _store.Row:
         position, value = self._rows[key]
-        return Row(key, position, self._log[position - 1]) if value is None else Row(key, position, None, value)
+        return (
+            _store.Row(key, position, self._log[position - 1])
+            if value is None
+            else _store.Row(key, position, None, value)
+        )
 
     def _put(self, key: bytes, position: int, value: bytes | None = None) -> None:
         if key not in self._rows:
@@ -159,11 +145,11 @@ class MemoryStore:
         if self._rows.pop(key, None):
             del self._sorted_keys[bisect.bisect_left(self._sorted_keys, key)]
 
-    def unconfirmed(self, basis: Basis) -> Reader:
+    def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
         return self
 
-    def owner_status(self, owner: int) -> OwnerStatus | None:
-        return OwnerStatus(os.getpid()) if owner == self.owner else None
+    def owner_status(self, owner: int) -> _store.OwnerStatus | None:
+        return _store.OwnerStatus(os.getpid()) if owner == self.owner else None
 
     def in_transaction(self) -> bool:
         return False
@@ -174,7 +160,7 @@ class MemoryStore:
     def count(self, prefix: bytes) -> int:
         with self._snapshot():
             keys = self._sorted_keys
-            return bisect.bisect_left(keys, prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
+            return bisect.bisect_left(keys, _store.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
 
     def sizes(self) -> tuple[int, int, int]:
         return 0, 0, 0
@@ -183,10 +169,10 @@ class MemoryStore:
         with self._snapshot():
             log = dict(enumerate(self._log, 1))
             actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
-        current = log.keys() - {superseded(*entry) for entry in log.items()}
-        expected = {(key, position) for position in current for key in index_keys(log[position])}
+        current = log.keys() - {_store.superseded(*entry) for entry in log.items()}
+        expected = {(key, position) for position in current for key in _store.index_keys(log[position])}
         for key, position in sorted(expected ^ actual):
-            yield Finding(INDEX_TABLES[key[:1]], position, "the index does not match the log")
+            yield Finding(_store.INDEX_TABLES[key[:1]], position, "the index does not match the log")
 
     def backup(self, directory: str) -> NoReturn:
         raise TypeError("an in-memory journal cannot be backed up; open a journal in a directory")

@@ -12,19 +12,7 @@ from hashlib import sha256
 from itertools import islice
 from typing import Any, Final
 
-from journal._records import CompactionRecord, LogRecord, OperationRecord, PrunedRecord, ResetRecord, is_erased
-from journal._store import (
-    DIGEST_BYTES,
-    INDEX_TABLES,
-    MISSING,
-    STREAMS,
-    Row,
-    chain,
-    digest,
-    index_keys,
-    pack_u64,
-    superseded,
-)
+from journal import _records, _store
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -60,7 +48,7 @@ class Verifier(ABC):
         """Yield the whole log."""
 
     @abstractmethod
-    def record_at(self, position: int) -> LogRecord | None:
+    def record_at(self, position: int) -> _records.LogRecord | None:
         """Return the record at a positive position, if it is readable."""
 
     @abstractmethod
@@ -68,7 +56,7 @@ class Verifier(ABC):
         """Return each row's 8-byte position followed by its value, without validation, or `b""` if it is absent."""
 
     @abstractmethod
-    def index_rows(self, table: bytes) -> Iterator[Row]:
+    def index_rows(self, table: bytes) -> Iterator[_store.Row]:
         """Yield the rows of an index table."""
 
     @abstractmethod
@@ -111,36 +99,36 @@ class Verifier(ABC):
                 yield Finding("log", position, record)
                 link, last = b"", position
                 continue
-            if kind is OperationRecord:
-                expected = chain(link, position, record)
+            if kind is _records.OperationRecord:
+                expected = _store.chain(link, position, record)
                 streams[record.stream] = (position, record.sequence)
                 if not record.payload:
-                    self._dropped |= {} if is_erased(record) else {record.stream: position}
-                elif digest(record.payload) != record.payload_hash:
+                    self._dropped |= {} if _records.is_erased(record) else {record.stream: position}
+                elif _store.digest(record.payload) != record.payload_hash:
                     yield Finding("log", position, "its payload does not match its hash")
-            elif kind is PrunedRecord:
+            elif kind is _records.PrunedRecord:
                 expected = stored  # the digest of the record that it replaced
                 if record.first != last + 1:
                     yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
             else:
                 # Hashing the stored bytes keeps old digests valid when a record type gains a field.
-                expected = sha256(link + pack_u64(position) + body).digest()[:DIGEST_BYTES]
-                if (previous := superseded(position, record)) and live.pop(previous, None) is None:
-                    self.balance -= sum([hash(key + pack_u64(previous)) for key in self._keys_at(previous)])
-                if kind is ResetRecord:
+                expected = sha256(link + _store.pack_u64(position) + body).digest()[: _store.DIGEST_BYTES]
+                if (previous := _store.superseded(position, record)) and live.pop(previous, None) is None:
+                    self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in self._keys_at(previous)])
+                if kind is _records.ResetRecord:
                     streams[record.stream] = (position, 0)
-                elif kind is CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
+                elif kind is _records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
                     self._dropped.pop(record.stream, None)
             # An erased record keeps its old digest. That of an operation does not cover its payload.
-            if link and expected != stored and (kind is OperationRecord or not is_erased(record)):
+            if link and expected != stored and (kind is _records.OperationRecord or not _records.is_erased(record)):
                 yield Finding("log", position, "its digest does not follow from the previous record")
             link, last = stored, position
-            live[position] = index_keys(record)
-        self.balance += sum([hash(key + pack_u64(position)) for position, keys in live.items() for key in keys])
-        keys = [STREAMS + stream.encode() for stream in streams]
+            live[position] = _store.index_keys(record)
+        self.balance += sum([hash(key + _store.pack_u64(position)) for position, keys in live.items() for key in keys])
+        keys = [_store.STREAMS + stream.encode() for stream in streams]
         for key, content, (position, sequence) in zip(keys, self.contents(keys), streams.values(), strict=True):
-            if content[:8] <= pack_u64(position):  # otherwise a later page accounts for the row
-                self.balance += hash(key + pack_u64(position) + pack_u64(sequence))
+            if content[:8] <= _store.pack_u64(position):  # otherwise a later page accounts for the row
+                self.balance += hash(key + _store.pack_u64(position) + _store.pack_u64(sequence))
         self._link, self.position = link, last
 
     def locate_mismatch(self) -> Iterator[Finding]:
@@ -148,34 +136,36 @@ class Verifier(ABC):
         unindexed: dict[int, list[bytes]] = {}  # entries are removed when a later record supersedes them
         for page in self.log_pages():
             for position, record, _, _ in page:
-                previous = superseded(position, record)
+                previous = _store.superseded(position, record)
                 missing = unindexed.pop(previous, ())
                 for key in self._keys_at(previous):
                     if key not in missing:
-                        yield Finding(INDEX_TABLES[key[:1]], previous, "it is superseded, but still has an index row")
+                        yield Finding(
+                            _store.INDEX_TABLES[key[:1]], previous, "it is superseded, but still has an index row"
+                        )
                 if keys := self._missing_keys(position, record):
                     unindexed[position] = keys
         for position, keys in unindexed.items():
-            yield from (Finding(INDEX_TABLES[key[:1]], position, WRONG_ROW) for key in keys)
-        for table, name in INDEX_TABLES.items():
+            yield from (Finding(_store.INDEX_TABLES[key[:1]], position, WRONG_ROW) for key in keys)
+        for table, name in _store.INDEX_TABLES.items():
             for row in self.index_rows(table):
                 if row.problem is not None:
-                    yield Finding("log" if row.problem == MISSING else name, row.position, row.problem)
-                elif table == STREAMS:
+                    yield Finding("log" if row.problem == _store.MISSING else name, row.position, row.problem)
+                elif table == _store.STREAMS:
                     stream = getattr(self.record_at(max(row.position, 1)), "stream", "")
                     if stream.encode() != row.key[1:]:
                         yield Finding(name, row.position, "it is not a record of the stream that points to it")
 
-    def _missing_keys(self, position: int, record: LogRecord) -> list[bytes]:
+    def _missing_keys(self, position: int, record: _records.LogRecord) -> list[bytes]:
         """Return the keys of the index rows that should point to the record at `position`, but do not."""
-        keys, place = list(index_keys(record)), pack_u64(position)
+        keys, place = list(_store.index_keys(record)), _store.pack_u64(position)
         keys = [key for key, content in zip(keys, self.contents(keys), strict=True) if content[:8] != place]
-        if isinstance(record, OperationRecord | ResetRecord):
-            (content,) = self.contents([STREAMS + record.stream.encode()])
-            if content[:8] <= place and content != place + pack_u64(getattr(record, "sequence", 0)):
-                keys.append(STREAMS)
+        if isinstance(record, _records.OperationRecord | _records.ResetRecord):
+            (content,) = self.contents([_store.STREAMS + record.stream.encode()])
+            if content[:8] <= place and content != place + _store.pack_u64(getattr(record, "sequence", 0)):
+                keys.append(_store.STREAMS)
         return keys
 
     def _keys_at(self, position: int) -> tuple[bytes, ...]:
         record = self.record_at(position) if position > 0 else None
-        return () if record is None else index_keys(record)
+        return () if record is None else _store.index_keys(record)

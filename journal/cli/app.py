@@ -11,7 +11,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from journal._runtime.handle import is_postgres_url
-from journal.cli import postgres
+from journal.cli import jobs as job_commands, postgres
 from journal.cli.audit import audit
 from journal.cli.backup import backup, restore
 from journal.cli.common import fail
@@ -19,7 +19,6 @@ from journal.cli.compact import compact
 from journal.cli.demo.command import demo
 from journal.cli.effects import effects
 from journal.cli.export import export
-from journal.cli.jobs import cancel, deliver, erase, jobs, retire, retry
 from journal.cli.log import log
 from journal.cli.move import move
 from journal.cli.resolve import resolve
@@ -118,9 +117,19 @@ def journal(
 _COMMANDS: dict[str, tuple[Callable[..., None], ...]] = {
     "Get started": (demo,),
     "Run": (worker,),
-    "Operate": (status, ui, jobs, show, resolve, retry, cancel, deliver, retire),
+    "Operate": (
+        status,
+        ui,
+        job_commands.jobs,
+        show,
+        resolve,
+        job_commands.retry,
+        job_commands.cancel,
+        job_commands.deliver,
+        job_commands.retire,
+    ),
     "Inspect": (stats, streams, log, effects, verify, audit, export),
-    "Maintain": (erase, compact, vacuum, backup, restore, move),
+    "Maintain": (job_commands.erase, compact, vacuum, backup, restore, move),
 }
 for panel, commands in _COMMANDS.items():
     for command in commands:

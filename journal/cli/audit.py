@@ -22,7 +22,7 @@ import typer
 from journal import Journal, LogEntry
 from journal._codec.keys import key_text
 from journal._runtime.logs import JOB_EVENTS
-from journal.cli.common import EXIT_FOUND, AsJson, JournalPath, fail, open_journal, print_json, print_line
+from journal.cli import common
 from journal.cli.progress import ProgressCallback, ignore_progress, progress
 
 EVENTS: Final = {
@@ -89,7 +89,7 @@ class Discrepancy(msgspec.Struct, frozen=True):
 
 
 def audit(
-    path: JournalPath,
+    path: common.JournalPath,
     logs: Annotated[
         list[Path],
         typer.Argument(
@@ -99,14 +99,14 @@ def audit(
             help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
         ),
     ],
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Compare logs with the journal.
 
     Every log line must match its journal record. Every effect or job record in the range that the logs cover must have
     a log line. If the logs have no info events, only warnings are required. Exits with 1 if there are differences.
     """
-    with open_journal(path) as j:
+    with common.open_journal(path) as j:
         lines, has_unparsed_lines = defaultdict(list), False
         with progress("reading logs", hidden=as_json):
             for line in _read_logs(logs, j.journal_id):
@@ -116,19 +116,22 @@ def audit(
                     lines[line.fields["position"]].append(line)
         if not lines and has_unparsed_lines:
             advice = "write them with logging.basicConfig or structlog's JSONRenderer"
-            fail(f"the logs have an unsupported format; {advice}")
+            common.fail(f"the logs have an unsupported format; {advice}")
         if not lines:
             advice = "pass the logs of the service that uses it, written at level info or warning"
-            fail(f"the logs have no events for journal {j.journal_id}; {advice}")
+            common.fail(f"the logs have no events for journal {j.journal_id}; {advice}")
         found = False
         with progress("comparing", max(lines) - min(lines) + 1, hidden=as_json) as on_progress:
             for discrepancy in discrepancies(j, lines, on_progress):
                 found = True
-                print_json(discrepancy) if as_json else print_line(str(discrepancy))
+                if as_json:
+                    common.print_json(discrepancy)
+                else:
+                    common.print_line(str(discrepancy))
     if found:
-        raise typer.Exit(EXIT_FOUND)
+        raise typer.Exit(common.EXIT_FOUND)
     if not as_json:
-        print_line(f"no differences found (lines checked: {sum(map(len, lines.values()))})")
+        common.print_line(f"no differences found (lines checked: {sum(map(len, lines.values()))})")
 
 
 def discrepancies(
@@ -197,7 +200,7 @@ def _read_logs(paths: list[Path], journal_id: str) -> Iterator[Line | None]:
         except _READ_ERRORS as error:
             # Skipping the file would report all of its lines as missing.
             advice = "nothing was compared; pass an intact copy or omit the file"
-            fail(f"cannot read {path}: {error}; {advice}")
+            common.fail(f"cannot read {path}: {error}; {advice}")
 
 
 def _read_log(path: Path, journal_id: str) -> Iterator[Line | None]:

@@ -9,44 +9,37 @@ import typer
 
 import journal
 from journal import Cursor
-from journal.cli.common import (
-    AsJson,
-    JournalPath,
-    format_location,
-    handle_errors,
-    location_argument,
-    open_journal,
-    print_json,
-    print_line,
-)
+from journal.cli import common
 from journal.cli.progress import progress
 
 
 def backup(
-    path: JournalPath,
+    path: common.JournalPath,
     destination: Annotated[
         Path, typer.Argument(metavar="DEST", help="A new or empty directory whose parent exists.", show_default=False)
     ],
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Create a verified backup, even while the journal is in use."""
-    with open_journal(path) as j:
+    with common.open_journal(path) as j:
         with progress("copying", hidden=as_json):
             head = j.backup(destination)
         _print_result(head, destination, as_json)
 
 
 def restore(
-    source: Annotated[Any, location_argument("BACKUP", "The backup directory.")],
-    path: Annotated[Any, location_argument("PATH", "A new or empty directory, or the URL of a new or empty journal.")],
-    as_json: AsJson = False,
+    source: Annotated[Any, common.location_argument("BACKUP", "The backup directory.")],
+    path: Annotated[
+        Any, common.location_argument("PATH", "A new or empty directory, or the URL of a new or empty journal.")
+    ],
+    as_json: common.AsJson = False,
 ) -> None:
     """Restore a journal from a backup.
 
     Effects may have run since the backup. Until you call `confirm_restored()`, an effect with no record is therefore
     looked up instead of run.
     """
-    with handle_errors():
+    with common.handle_errors():
         with progress("copying", hidden=as_json):
             head = journal.restore(source, path)
         _print_result(head, path, as_json)
@@ -54,6 +47,6 @@ def restore(
 
 def _print_result(head: Cursor, path: Path | str, as_json: bool) -> None:
     if as_json:
-        print_json({"path": format_location(path), "head": int(head)})
+        common.print_json({"path": common.format_location(path), "head": int(head)})
     else:
-        print_line(f"copied the journal through position {head} to {path}")
+        common.print_line(f"copied the journal through position {head} to {path}")

@@ -8,23 +8,12 @@ from typing import Annotated
 import typer
 
 from journal import InvalidCompactionError, Journal
-from journal.cli.common import (
-    AsJson,
-    JournalPath,
-    fail,
-    format_key,
-    open_journal,
-    parse_key,
-    parse_name,
-    print_json,
-    print_line,
-    warn,
-)
+from journal.cli import common
 from journal.cli.progress import progress
 
 
 def compact(
-    path: JournalPath,
+    path: common.JournalPath,
     stream: Annotated[str, typer.Argument(metavar="STREAM", help="The stream name.", show_default=False)],
     *,
     through: Annotated[int, typer.Option("--through", metavar="POSITION", help="The last position to compact.")],
@@ -39,37 +28,37 @@ def compact(
     past_state: Annotated[
         bool, typer.Option("--past-state", help="Compact even if no snapshot preserves the state.")
     ] = False,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Delete the payloads of a stream's old operations.
 
     Their IDs are kept. Fails if a saved cursor, an unfinished effect or the stream's state still needs the payloads.
     """
-    name, passed = parse_name(stream), [parse_name(cursor) for cursor in past_cursors or ()]
-    with open_journal(path, readonly=False) as j, progress("compacting", hidden=as_json):
-        keys = [parse_key(key) for key in past_effects or ()]
+    name, passed = common.parse_name(stream), [common.parse_name(cursor) for cursor in past_cursors or ()]
+    with common.open_journal(path, readonly=False) as j, progress("compacting", hidden=as_json):
+        keys = [common.parse_key(key) for key in past_effects or ()]
         try:
             floor = j.compact(name, through, past_cursors=passed, past_effects=keys, past_state=past_state)
         except InvalidCompactionError as error:
-            fail(f"cannot compact {format_key(name)}: {_explain(error, j, through)}")
+            common.fail(f"cannot compact {common.format_key(name)}: {_explain(error, j, through)}")
         behind = [saved.name for saved in j.cursors() if saved.name in passed and saved.cursor < floor]
     if as_json:
-        print_json({"stream": name, "floor": int(floor)})
+        common.print_json({"stream": name, "floor": int(floor)})
     else:
-        print_line(f"{format_key(name)} is compacted through position {floor}")
+        common.print_line(f"{common.format_key(name)} is compacted through position {floor}")
     for cursor in behind:
-        warn(
-            f"saved cursor {format_key(cursor)} is no longer usable; move it to {floor} or later with Journal.save_cursor()"
+        common.warn(
+            f"saved cursor {common.format_key(cursor)} is no longer usable; move it to {floor} or later with Journal.save_cursor()"
         )
 
 
 def _explain(error: InvalidCompactionError, j: Journal, through: int) -> str:
     """Return the cause and the fix in terms of command-line options."""
     if error.cursor is not None:
-        name = shlex.quote(format_key(error.cursor))
+        name = shlex.quote(common.format_key(error.cursor))
         return f"saved cursor {name} has unread operations; advance or delete it, or pass --past-cursor {name}"
     if error.key is not None:
-        key = shlex.quote(format_key(error.key))
+        key = shlex.quote(common.format_key(error.key))
         return f"effect {key} is unfinished; recover or resolve it, or pass --past-effect {key}"
     if error.stream not in j.streams():
         return "no such stream; list streams with `journal streams`"

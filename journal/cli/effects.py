@@ -8,21 +8,7 @@ from typing import Annotated
 import typer
 
 from journal import EffectRecord
-from journal.cli.common import (
-    EXIT_FOUND,
-    AsJson,
-    JournalPath,
-    escape,
-    fail,
-    format_key,
-    format_time,
-    open_journal,
-    parse_key,
-    parse_prefix,
-    print_json,
-    print_rows,
-    warn,
-)
+from journal.cli import common
 
 _HINTS = {
     "unfinished": "run recovery, call each effect again, or use `journal resolve` (exit status 1)",
@@ -34,7 +20,7 @@ _COLUMNS = ("key", "phase", "attempts", "last", "via", "reason", "position")
 
 
 def effects(
-    path: JournalPath,
+    path: common.JournalPath,
     *,
     unfinished: Annotated[
         bool, typer.Option("--unfinished", help="Show only effects in the intent or failed phase.")
@@ -48,19 +34,19 @@ def effects(
     ] = None,
     after: Annotated[str | None, typer.Option("--after", metavar="KEY", help="Start after this key.")] = None,
     limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="Print at most N effects.")] = None,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """List effects and their phases, ordered by key.
 
     With `--unfinished`, exits with 1 if there are any. For a health check, use `journal status`.
     """
     if unfinished and uncertain:
-        fail("pass only one of --unfinished and --uncertain")
+        common.fail("pass only one of --unfinished and --uncertain")
     if unfinished and (after is not None or limit is not None):
-        fail("--unfinished cannot be combined with --after or --limit")
-    with open_journal(path) as j:
-        prefix_key = parse_prefix(j, prefix)
-        after_key = None if after is None else parse_key(after)
+        common.fail("--unfinished cannot be combined with --after or --limit")
+    with common.open_journal(path) as j:
+        prefix_key = common.parse_prefix(j, prefix)
+        after_key = None if after is None else common.parse_key(after)
         if unfinished:
             records = iter(j.unfinished(prefix=prefix_key))
         else:
@@ -71,32 +57,32 @@ def effects(
         if as_json:
             for record in records:
                 count += 1
-                print_json(record)
+                common.print_json(record)
         else:
             rows: list[tuple[object, ...]] = []
             try:
                 rows.extend(map(_format_row, records))
             finally:  # Print the readable effects before reporting a corrupt one.
-                print_rows(rows, _COLUMNS)
+                common.print_rows(rows, _COLUMNS)
             count = len(rows)
     category = "unfinished" if unfinished else "uncertain" if uncertain else ""
     if count and category and not as_json and sys.stderr.isatty():
-        warn(f"{count:,} {category}: {_HINTS[category]}")
+        common.warn(f"{count:,} {category}: {_HINTS[category]}")
     if unfinished and count:
-        raise typer.Exit(EXIT_FOUND)
+        raise typer.Exit(common.EXIT_FOUND)
 
 
 def _truncate(text: str) -> str:
-    text = escape(text)
+    text = common.escape(text)
     return text if len(text) <= _CELL_CHARS_MAX else text[: _CELL_CHARS_MAX - 1] + "…"
 
 
 def _format_row(record: EffectRecord) -> tuple[object, ...]:
     return (
-        _truncate(format_key(record.key)),
+        _truncate(common.format_key(record.key)),
         record.phase,
         record.attempts,
-        format_time(record.last_at) if record.last_at else None,  # A corrupt record has no time.
+        common.format_time(record.last_at) if record.last_at else None,  # A corrupt record has no time.
         record.via,
         record.reason and _truncate(record.reason),
         record.position,

@@ -9,22 +9,7 @@ import typer
 
 from journal import JobInfo
 from journal.admin import Admin
-from journal.cli.actions import Actor, LogFile, Position, Reason, confirm, open_admin, parse_json
-from journal.cli.common import (
-    EXIT_FOUND,
-    AsJson,
-    JournalPath,
-    fail,
-    format_key,
-    format_time,
-    open_journal,
-    parse_key,
-    parse_name,
-    print_json,
-    print_line,
-    print_rows,
-    warn,
-)
+from journal.cli import actions, common
 
 JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
 OptionalJobId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The job's ID.", show_default=False)]
@@ -32,7 +17,7 @@ HandlerName = Annotated[str | None, typer.Option("--handler", metavar="NAME", he
 
 
 def jobs(
-    path: JournalPath,
+    path: common.JournalPath,
     *,
     handler: HandlerName = None,
     status: Annotated[
@@ -44,48 +29,58 @@ def jobs(
     job_id: Annotated[str | None, typer.Option("--id", metavar="ID", help="Show only jobs with this ID.")] = None,
     after: Annotated[str | None, typer.Option("--after", metavar="PAGE", help="Continue an earlier listing.")] = None,
     limit: Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Print at most N jobs.")] = 50,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """List jobs, most recently submitted first."""
-    with open_journal(path) as j:
-        page = Admin(j).jobs(handler=handler, status=status, id=job_id and parse_name(job_id), after=after, limit=limit)
+    with common.open_journal(path) as j:
+        page = Admin(j).jobs(
+            handler=handler, status=status, id=job_id and common.parse_name(job_id), after=after, limit=limit
+        )
     if as_json:
         for job in page.jobs:
-            print_json(job)
+            common.print_json(job)
     else:
         print_jobs(page.jobs)
     if page.next:
-        warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
+        common.warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
 
 
 def print_jobs(found: list[JobInfo]) -> None:
     """Print a table of jobs."""
     rows = [
-        (format_key(job.id), job.handler, job.status, job.reason, format_time(job.updated_at), job.position, job.error)
+        (
+            common.format_key(job.id),
+            job.handler,
+            job.status,
+            job.reason,
+            common.format_time(job.updated_at),
+            job.position,
+            job.error,
+        )
         for job in found
     ]
-    print_rows(rows, ("id", "handler", "status", "reason", "updated", "position", "error"))
+    common.print_rows(rows, ("id", "handler", "status", "reason", "updated", "position", "error"))
 
 
 def retry(
-    path: JournalPath,
+    path: common.JournalPath,
     job_id: OptionalJobId = None,
     *,
     every: Annotated[bool, typer.Option("--all", help="Retry all parked jobs.")] = False,
-    reason: Reason,
+    reason: actions.Reason,
     handler: HandlerName = None,
-    position: Position = None,
-    actor: Actor = "",
-    log: LogFile = None,
-    as_json: AsJson = False,
+    position: actions.Position = None,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Resume a parked job, and reset the attempts counted against its retry limits.
 
     An uncertain effect is not repeated; use `journal resolve`. Exits with 1 if the job is not parked.
     """
     if every == (job_id is not None) or (every and position is not None):
-        fail("pass either an ID, or --all without --at")
-    with open_admin(path, log) as admin:
+        common.fail("pass either an ID, or --all without --at")
+    with actions.open_admin(path, log) as admin:
         if job_id is None:
             found = admin.jobs(handler=handler, status="parked", limit=admin.status().parked + 1).jobs[::-1]
         else:
@@ -94,92 +89,97 @@ def retry(
             applied = admin.retry(job.handler, job.id, actor=actor, reason=reason, expected_position=position)
             _report(admin, job, None if applied or every else "only a parked job can be retried", as_json)
             if applied and job.reason == "uncertain":
-                warn(f"job {format_key(job.id)} has an uncertain effect, which is not repeated; use `journal resolve`")
+                common.warn(
+                    f"job {common.format_key(job.id)} has an uncertain effect, which is not repeated; use `journal resolve`"
+                )
 
 
 def cancel(
-    path: JournalPath,
+    path: common.JournalPath,
     job_id: JobId,
     *,
-    reason: Reason,
+    reason: actions.Reason,
     handler: HandlerName = None,
-    position: Position = None,
-    actor: Actor = "",
-    log: LogFile = None,
-    as_json: AsJson = False,
+    position: actions.Position = None,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Cancel a job, so that it starts no further effect.
 
     Exits with 1 if the job has already finished.
     """
-    with open_admin(path, log) as admin:
+    with actions.open_admin(path, log) as admin:
         job = _find(admin, job_id, handler)
         applied = admin.cancel(job.handler, job.id, actor=actor, reason=reason, expected_position=position)
         _report(admin, job, None if applied else "the job had already finished", as_json)
 
 
 def deliver(
-    path: JournalPath,
+    path: common.JournalPath,
     job_id: JobId,
     name: Annotated[str, typer.Argument(metavar="EVENT", help="The name that the job passes to `wait_for`.")],
     value: Annotated[str, typer.Argument(metavar="[JSON]", help="The event's value.")] = "null",
     *,
-    reason: Reason,
+    reason: actions.Reason,
     handler: HandlerName = None,
-    position: Position = None,
-    actor: Actor = "",
-    log: LogFile = None,
-    as_json: AsJson = False,
+    position: actions.Position = None,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Deliver an event to a job.
 
     Exits with 1 if a different value was delivered first, the wait has expired or the job has finished.
     """
-    parsed = parse_json(value, "the value")
-    with open_admin(path, log) as admin:
+    parsed = actions.parse_json(value, "the value")
+    with actions.open_admin(path, log) as admin:
         job = _find(admin, job_id, handler)
         try:
             applied = admin.deliver(
                 job.handler, job.id, name, parsed, actor=actor, reason=reason, expected_position=position
             )
         except TypeError as error:
-            fail(str(error))
+            common.fail(str(error))
         _report(admin, job, None if applied else "a different value, the timeout or the job's end came first", as_json)
         if job.reason == "event" and job.wait != name:
-            warn(f"the event {name!r} was stored, but the job is waiting for {job.wait!r}")
+            common.warn(f"the event {name!r} was stored, but the job is waiting for {job.wait!r}")
 
 
 def retire(
-    path: JournalPath,
+    path: common.JournalPath,
     handler: Annotated[str, typer.Argument(metavar="HANDLER", help="The handler's name.")],
     *,
-    reason: Reason,
-    actor: Actor = "",
-    log: LogFile = None,
-    as_json: AsJson = False,
+    reason: actions.Reason,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Cancel the jobs of a handler that was removed from the code, and delete its cursor.
 
     Asks for confirmation on a terminal. Fails if a running worker still has the handler.
     """
-    with open_admin(path, log) as admin:
-        confirm(f"Cancel all unfinished jobs of {format_key(handler)}?")
+    with actions.open_admin(path, log) as admin:
+        actions.confirm(f"Cancel all unfinished jobs of {common.format_key(handler)}?")
         count = admin.retire(handler, actor=actor, reason=reason)
-    print_json({"cancelled": count}) if as_json else print_line(f"retired {handler} (jobs cancelled: {count:,})")
+    if as_json:
+        common.print_json({"cancelled": count})
+    else:
+        common.print_line(f"retired {handler} (jobs cancelled: {count:,})")
 
 
 def erase(
-    path: JournalPath,
+    path: common.JournalPath,
     job_id: OptionalJobId = None,
     *,
     stream: Annotated[str | None, typer.Option("--stream", metavar="NAME", help="Erase a whole stream.")] = None,
     effect: Annotated[str | None, typer.Option("--effect", metavar="KEY", help="Erase one effect or step.")] = None,
-    reason: Reason,
+    reason: actions.Reason,
     handler: HandlerName = None,
-    position: Position = None,
-    actor: Actor = "",
-    log: LogFile = None,
-    as_json: AsJson = False,
+    position: actions.Position = None,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Permanently remove the content of a finished job, a stream or an effect.
 
@@ -187,25 +187,30 @@ def erase(
     """
     targets = [target for target in (job_id, stream, effect) if target is not None]
     if len(targets) != 1 or (job_id is None and (handler, position) != (None, None)):
-        fail("pass exactly one of ID, --stream and --effect; --handler and --at need an ID")
-    with open_admin(path, log) as admin:
-        confirm(f"Permanently erase the content of {targets[0]}?")
+        common.fail("pass exactly one of ID, --stream and --effect; --handler and --at need an ID")
+    with actions.open_admin(path, log) as admin:
+        actions.confirm(f"Permanently erase the content of {targets[0]}?")
         if stream is not None:
-            count = admin.erase_stream(parse_name(stream), actor=actor, reason=reason)
+            count = admin.erase_stream(common.parse_name(stream), actor=actor, reason=reason)
         elif effect is not None:
-            count = admin.erase_effect(parse_key(effect), actor=actor, reason=reason)
+            count = admin.erase_effect(common.parse_key(effect), actor=actor, reason=reason)
         else:
             handler = handler or _find(admin, targets[0], None, ", or pass --handler if its handler is retired").handler
-            count = admin.erase(handler, parse_name(targets[0]), actor=actor, reason=reason, expected_position=position)
-    print_json({"erased": count}) if as_json else print_line(f"records erased: {count:,}; now run `journal vacuum`")
+            count = admin.erase(
+                handler, common.parse_name(targets[0]), actor=actor, reason=reason, expected_position=position
+            )
+    if as_json:
+        common.print_json({"erased": count})
+    else:
+        common.print_line(f"records erased: {count:,}; now run `journal vacuum`")
 
 
 def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> JobInfo:
-    found = admin.jobs(handler=handler, id=parse_name(job_id)).jobs
+    found = admin.jobs(handler=handler, id=common.parse_name(job_id)).jobs
     if not found:
-        fail(f"no job has the ID {job_id}; list jobs with `journal jobs`{hint}")
+        common.fail(f"no job has the ID {job_id}; list jobs with `journal jobs`{hint}")
     if len(found) > 1:
-        fail(
+        common.fail(
             f"several jobs have the ID {job_id}; pass --handler with one of: {', '.join(job.handler for job in found)}"
         )
     return found[0]
@@ -213,6 +218,9 @@ def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> Job
 
 def _report(admin: Admin, job: JobInfo, problem: str | None, as_json: bool) -> None:
     (job,) = admin.jobs(handler=job.handler, id=job.id).jobs
-    print_json(job) if as_json else print_line(f"job {format_key(job.id)} of {job.handler} is {job.status}")
+    if as_json:
+        common.print_json(job)
+    else:
+        common.print_line(f"job {common.format_key(job.id)} of {job.handler} is {job.status}")
     if problem:
-        fail(f"nothing was changed: {problem}", EXIT_FOUND)
+        common.fail(f"nothing was changed: {problem}", common.EXIT_FOUND)

@@ -11,28 +11,31 @@ import msgspec
 import typer
 
 from journal import LogEntry, _platform
-from journal.cli.common import AsJson, JournalPath, format_key, format_time, open_journal, print_json, print_line
+from journal.cli import common
 
 
 def log(
-    path: JournalPath,
+    path: common.JournalPath,
     after: Annotated[int, typer.Option("--after", metavar="POSITION", help="Start after this position.")] = 0,
     limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="Print at most N records.")] = None,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Print new records as they are committed, until Ctrl-C.")
     ] = False,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Print all records in commit order."""
     if follow:
         threading.Thread(target=_platform.exit_on_broken_pipe, daemon=True).start()
     normal_exits = [KeyboardInterrupt] if follow else []
-    with open_journal(path) as j, contextlib.suppress(*normal_exits):
+    with common.open_journal(path) as j, contextlib.suppress(*normal_exits):
         while True:
             for entry in j.log(after=after, limit=limit):
                 after = entry.position
                 limit = None if limit is None else limit - 1
-                print_json(flatten(entry)) if as_json else print_line(_format_entry(entry))
+                if as_json:
+                    common.print_json(flatten(entry))
+                else:
+                    common.print_line(_format_entry(entry))
             sys.stdout.flush()
             if not follow or limit == 0:
                 return
@@ -46,13 +49,13 @@ def flatten(entry: LogEntry) -> dict[str, Any]:
 
 def _format_entry(entry: LogEntry) -> str:
     fields = dict(entry.fields)
-    words = [f"{entry.position:>8}", format_time(entry.at), entry.kind]
+    words = [f"{entry.position:>8}", common.format_time(entry.at), entry.kind]
     if entry.kind == "durability/effect":
         words.append(fields.pop("phase"))
-        words.append(format_key(fields.pop("key")))
+        words.append(common.format_key(fields.pop("key")))
         fields = {name: fields[name] for name in ("attempt", "via", "reason", "error")}
     elif entry.kind == "durability/step":
-        words.append(format_key(fields["key"]))
+        words.append(common.format_key(fields["key"]))
         fields = {}
     return "  ".join(
         [*words, *(f"{name}={_format_value(value)}" for name, value in fields.items() if value not in (None, ""))]
@@ -60,4 +63,4 @@ def _format_entry(entry: LogEntry) -> str:
 
 
 def _format_value(value: Any) -> str:
-    return format_key(value) if isinstance(value, str) else msgspec.json.encode(value).decode()
+    return common.format_key(value) if isinstance(value, str) else msgspec.json.encode(value).decode()

@@ -13,44 +13,34 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.reading import read_late_events
 from journal._runtime.handle import import_postgres, is_postgres_url
-from journal.cli.common import (
-    EXIT_FOUND,
-    AsJson,
-    JournalPath,
-    fail,
-    format_key,
-    format_time,
-    handle_errors,
-    location_argument,
-    open_journal,
-    print_json,
-    print_line,
-    print_rows,
-)
+from journal.cli import common
 
-_Url = Annotated[Any, location_argument("URL", "The journal's PostgreSQL URL.")]
+_Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL URL.")]
 _EntryIds = Annotated[list[int], typer.Argument(metavar="ID...", help="IDs from `journal outbox`.", show_default=False)]
 
 
 def migrate(
     path: _Url,
     sql: Annotated[bool, typer.Option("--sql", help="Print the SQL for a new schema, without connecting.")] = False,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Create or upgrade the journal's schema in one transaction."""
     _require_url(path)
-    with handle_errors():
+    with common.handle_errors():
         schema, address = import_postgres("schema"), import_postgres("url").parse_url(path)
         if sql:
             script = schema.migration_sql(address)
-            print_json({"sql": script}) if as_json else print(script, end="")
+            if as_json:
+                common.print_json({"sql": script})
+            else:
+                print(script, end="")
             return
         before, after = schema.migrate(path)
     change = "is already at" if before == after else "was upgraded to" if before else "was created at"
     _report(f"{path} {change} schema version {after}", as_json, before=before, after=after)
 
 
-def mark_restored(path: _Url, as_json: AsJson = False) -> None:
+def mark_restored(path: _Url, as_json: common.AsJson = False) -> None:
     """Declare that the database may have lost commits, for example after restoring a disk snapshot.
 
     No host then runs new effects until you call `confirm_restored()`.
@@ -65,7 +55,7 @@ def mark_restored(path: _Url, as_json: AsJson = False) -> None:
 def owners(
     path: _Url,
     include_ended: Annotated[bool, typer.Option("--all", help="Include owners that have ended.")] = False,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """List the processes that have the journal open for writing.
 
@@ -81,7 +71,7 @@ def owners(
 def retire_owner(
     path: _Url,
     owner: Annotated[str, typer.Argument(metavar="OWNER", help="An ID from `journal owners`.", show_default=False)],
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Declare that an owner that sends no heartbeats has stopped, so that its unsent effects can run again.
 
@@ -90,19 +80,21 @@ def retire_owner(
     with _open_store(path, readonly=False) as store:
         found = {f"{one.owner:016x}": one for one in store.list_owners()}.get(owner)
         if found is None:
-            fail(f"no owner has the ID {owner}; list them with `journal owners`")
+            common.fail(f"no owner has the ID {owner}; list them with `journal owners`")
         if found.status == "alive":
-            fail(f"owner {owner} is alive; stop process {found.pid} on {found.host}, and wait until it is silent")
+            common.fail(
+                f"owner {owner} is alive; stop process {found.pid} on {found.host}, and wait until it is silent"
+            )
         store.retire_owner(found.owner)
     _report(f"retired owner {owner}", as_json, owner=owner)
 
 
-def late(path: JournalPath, as_json: AsJson = False) -> None:
+def late(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """List effect outcomes that arrived after another outcome had been recorded.
 
     Such an effect may have happened twice. If the effect is uncertain, the late result may let you resolve it.
     """
-    with open_journal(path) as j:
+    with common.open_journal(path) as j:
         events = {row.position: row.record for row in read_late_events(j._store)}  # noqa: SLF001 - no public method
     rows = [
         {
@@ -117,62 +109,65 @@ def late(path: JournalPath, as_json: AsJson = False) -> None:
     _print(rows, ("position", "at", "key", "outcome", "proof"), as_json)
 
 
-def outbox(path: JournalPath, as_json: AsJson = False) -> None:
+def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """List enqueued operations that are waiting or were refused.
 
     Exits with 1 if any were refused.
     """
-    with open_journal(path) as j:
+    with common.open_journal(path) as j:
         entries = j.outbox()
     _print(msgspec.to_builtins(entries), ("id", "at", "stream", "op_id", "reason"), as_json)
     if any(entry.reason for entry in entries):
-        raise typer.Exit(EXIT_FOUND)
+        raise typer.Exit(common.EXIT_FOUND)
 
 
-def retry_refused(path: JournalPath, ids: _EntryIds, as_json: AsJson = False) -> None:
+def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
     """Let the application try to append refused outbox entries again."""
     _resolve_refused(path, ids, as_json, retry=True)
 
 
-def discard_refused(path: JournalPath, ids: _EntryIds, as_json: AsJson = False) -> None:
+def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
     """Delete refused outbox entries."""
     _resolve_refused(path, ids, as_json, retry=False)
 
 
-def _resolve_refused(path: JournalPath, ids: list[int], as_json: bool, *, retry: bool) -> None:
-    with open_journal(path, readonly=False) as j:
+def _resolve_refused(path: common.JournalPath, ids: list[int], as_json: bool, *, retry: bool) -> None:
+    with common.open_journal(path, readonly=False) as j:
         if unknown := set(ids) - {entry.id for entry in j.outbox() if entry.reason}:
-            fail(f"no refused entry has the ID {min(unknown)}; list them with `journal outbox`")
+            common.fail(f"no refused entry has the ID {min(unknown)}; list them with `journal outbox`")
         for entry_id in filter(j.retry_refused if retry else j.discard_refused, ids):
             _report(f"entry {entry_id} {'is waiting again' if retry else 'was deleted'}", as_json, id=entry_id)
 
 
 def _report(text: str, as_json: bool, **fields: object) -> None:
-    print_json(fields) if as_json else print_line(text)
+    if as_json:
+        common.print_json(fields)
+    else:
+        common.print_line(text)
 
 
 def _print(rows: list[dict[str, Any]], columns: tuple[str, ...], as_json: bool) -> None:
     if as_json:
         for row in rows:
-            print_json(row)
+            common.print_json(row)
     else:
         formats: dict[str, Any] = {
-            "at": format_time,
-            "key": format_key,
+            "at": common.format_time,
+            "key": common.format_key,
             "proof": lambda proof: msgspec.json.encode(proof).decode(),
         }
-        print_rows(
+        common.print_rows(
             ([formats[name](row[name]) if name in formats else row[name] for name in columns] for row in rows), columns
         )
 
 
 def _require_url(path: _Url) -> None:
     if not is_postgres_url(path):
-        fail(f"this command needs a postgresql:// URL, not {path}")
+        common.fail(f"this command needs a postgresql:// URL, not {path}")
 
 
 @contextlib.contextmanager
 def _open_store(path: _Url, *, readonly: bool = True) -> Iterator[Any]:
     _require_url(path)
-    with open_journal(path, readonly=readonly) as j:
+    with common.open_journal(path, readonly=readonly) as j:
         yield j._store  # noqa: SLF001 - these operations have no public method

@@ -12,24 +12,7 @@ from rich.console import Console
 
 from journal import EffectEvent, EffectPrunedError, LogEntry
 from journal.admin import Admin
-from journal.cli.common import (
-    EXIT_FOUND,
-    AsJson,
-    JournalPath,
-    escape,
-    fail,
-    format_duration,
-    format_json,
-    format_key,
-    format_time,
-    open_journal,
-    parse_key,
-    print_json,
-    print_line,
-    print_rows,
-    unknown_key_message,
-    warn,
-)
+from journal.cli import common
 from journal.cli.jobs import HandlerName, print_jobs
 
 KeyArgument = Annotated[
@@ -51,36 +34,46 @@ _HINTS = {
 }
 
 
-def show(path: JournalPath, key: KeyArgument, handler: HandlerName = None, as_json: AsJson = False) -> None:
+def show(
+    path: common.JournalPath, key: KeyArgument, handler: HandlerName = None, as_json: common.AsJson = False
+) -> None:
     """Show the history of a job, an operation or an effect.
 
     If an ID is also an effect key, pass `--handler` to see the job. Exits with 1 if the key is unknown or the effect was pruned.
     """
-    with open_journal(path) as j:
-        effect_key = parse_key(key)
+    with common.open_journal(path) as j:
+        effect_key = common.parse_key(key)
         try:
-            record, events, missing = j.record(effect_key), j.history(effect_key), unknown_key_message(effect_key)
+            record, events, missing = (
+                j.record(effect_key),
+                j.history(effect_key),
+                common.unknown_key_message(effect_key),
+            )
             missing += "; list job IDs with `journal jobs`"
         except EffectPrunedError as error:
-            record, events, missing = None, [], f"{format_key(error.key)} was accepted, and its history has been pruned"
+            record, events, missing = (
+                None,
+                [],
+                f"{common.format_key(error.key)} was accepted, and its history has been pruned",
+            )
         admin = Admin(j)
         if isinstance(effect_key, str) and (handler or not events) and _show_id(admin, effect_key, handler, as_json):
             return
         detail = admin.effect(effect_key) if record else None
     context = {name: value for name in ("op_id", "operation", "arguments") if (value := getattr(detail, name, None))}
     if as_json:
-        print_json({"record": record, "history": events, **context})
+        common.print_json({"record": record, "history": events, **context})
     if not events:
-        fail(missing, EXIT_FOUND)
+        common.fail(missing, common.EXIT_FOUND)
     if not as_json:
         _print_history(events, Console())
         for name, value in context.items():
-            print_line(f"{name} {format_json(value)}")
+            common.print_line(f"{name} {common.format_json(value)}")
         if record is not None and record.phase in _HINTS and sys.stderr.isatty():
             command = shlex.join(
-                ["journal", "resolve", str(path), format_key(effect_key), "--at", str(record.position)]
+                ["journal", "resolve", str(path), common.format_key(effect_key), "--at", str(record.position)]
             )
-            warn(f"{_HINTS[record.phase]}. To record the outcome manually: {command} ...")
+            common.warn(f"{_HINTS[record.phase]}. To record the outcome manually: {command} ...")
 
 
 def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bool:
@@ -89,14 +82,17 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
     for job in jobs:
         detail = admin.job(job.handler, job.id)
         if as_json:
-            print_json(detail)
+            common.print_json(detail)
         else:
             print_jobs([detail.job])
             print("\nIts content was erased.\n" if detail.is_erased else "")
             _print_timeline(detail.timeline)
     timeline = [] if jobs or handler else admin.timeline(op_id)
     if timeline:
-        print_json({"timeline": timeline}) if as_json else _print_timeline(timeline)
+        if as_json:
+            common.print_json({"timeline": timeline})
+        else:
+            _print_timeline(timeline)
     return bool(jobs or timeline)
 
 
@@ -105,24 +101,28 @@ def _print_timeline(entries: list[LogEntry]) -> None:
     for entry in entries:
         fields, kind = entry.fields, entry.kind.removeprefix("durability/")
         event = f"job {fields['status']}" if "status" in fields else f"{kind} {fields.get('phase', '')}"
-        details = [f"{name} {format_json(fields[name])}" for name in _DETAILS if fields.get(name) not in (None, "")]
-        details += [f"due {format_time(fields['due_at'])}"] if fields.get("due_at") else []
-        rows.append((entry.position, format_time(entry.at), event, "  ".join(details)))
-    print_rows(rows)
+        details = [
+            f"{name} {common.format_json(fields[name])}" for name in _DETAILS if fields.get(name) not in (None, "")
+        ]
+        details += [f"due {common.format_time(fields['due_at'])}"] if fields.get("due_at") else []
+        rows.append((entry.position, common.format_time(entry.at), event, "  ".join(details)))
+    common.print_rows(rows)
 
 
 def _print_history(events: list[EffectEvent], console: Console) -> None:
     first = events[0]
-    title = f"{format_key(first.key)}  ({first.guarantee.replace('_', ' ')})"
+    title = f"{common.format_key(first.key)}  ({first.guarantee.replace('_', ' ')})"
     console.print(title, markup=False, highlight=False, soft_wrap=True)
     before = first.at
     for event in events:
         mark = f"{_MARKS.get(event.phase, '!')} {event.phase:<9}"
-        since = "" if event is first else f"+{format_duration(event.at - before)}"
+        since = "" if event is first else f"+{common.format_duration(event.at - before)}"
         before = event.at
-        console.print(f"{event.position:>8}  {format_time(event.at)}  {since:>12}  ", end="", highlight=False)
+        console.print(f"{event.position:>8}  {common.format_time(event.at)}  {since:>12}  ", end="", highlight=False)
         console.print(mark, end="", style=_STYLES.get(event.phase), markup=False, highlight=False)
-        console.print(f"  {escape(format_details(event))}".rstrip(), markup=False, highlight=False, soft_wrap=True)
+        console.print(
+            f"  {common.escape(format_details(event))}".rstrip(), markup=False, highlight=False, soft_wrap=True
+        )
 
 
 def format_details(event: EffectEvent) -> str:

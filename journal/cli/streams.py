@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from journal import CorruptRecordError
-from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_rows
+from journal.cli import common
 
 _COLUMNS = ("stream", "epoch", "floor")
 
 
-def streams(path: JournalPath, as_json: AsJson = False) -> None:
+def streams(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """List streams with their epoch (1 plus the number of resets) and floor (the last compacted position)."""
-    with open_journal(path) as j:
+    with common.open_journal(path) as j:
         rows = []
         problem: CorruptRecordError | None = None
         for name in j.streams():
@@ -20,8 +20,8 @@ def streams(path: JournalPath, as_json: AsJson = False) -> None:
                 problem = problem or error
         if as_json:
             for stream in rows:
-                print_json(dict(zip(_COLUMNS, stream, strict=True)))
+                common.print_json(dict(zip(_COLUMNS, stream, strict=True)))
         else:
-            print_rows(((format_key(name), *fields) for name, *fields in rows), _COLUMNS)
+            common.print_rows(((common.format_key(name), *fields) for name, *fields in rows), _COLUMNS)
         if problem is not None:  # Report corruption after printing the readable streams.
             raise problem

@@ -12,13 +12,13 @@ from typing import Annotated
 import typer
 
 from journal import _platform
+from journal.cli import common
 from journal.cli.actions import Actor, LogFile, open_admin
-from journal.cli.common import AsJson, JournalPath, fail, print_json, print_line, warn
 from journal.ui import LOOPBACK_HOSTS, create_app
 
 
 def ui(
-    path: JournalPath,
+    path: common.JournalPath,
     *,
     allow_writes: Annotated[bool, typer.Option("--allow-writes", help="Allow resolve, retry and cancel.")] = False,
     host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="The address to listen on.")] = "127.0.0.1",
@@ -31,7 +31,7 @@ def ui(
     ] = None,
     actor: Actor = "",
     log: LogFile = None,
-    as_json: AsJson = False,
+    as_json: common.AsJson = False,
 ) -> None:
     """Serve a web interface for jobs and effects.
 
@@ -42,7 +42,7 @@ def ui(
 
         from journal.ui.security import TokenLogin, url_host  # noqa: PLC0415 - the extra may be missing
     except ModuleNotFoundError as error:
-        fail(f"the UI needs {error.name}; in your clone of effect-journal, run: pip install '.[ui]'")
+        common.fail(f"the UI needs {error.name}; in your clone of effect-journal, run: pip install '.[ui]'")
     with contextlib.ExitStack() as stack:
         admin = stack.enter_context(open_admin(path, log or sys.stderr, readonly=not allow_writes))
         listener = stack.enter_context(_listen(host, port))
@@ -52,13 +52,15 @@ def ui(
         login, hosts = TokenLogin(actor, port), [*LOOPBACK_HOSTS, name, *(allow_host or ())]
         app = create_app(admin.journal, authorize=login, allow_writes=allow_writes, allowed_hosts=hosts)
         if not address.is_loopback:
-            warn(f"traffic to {host} is not encrypted; use an SSH tunnel or an HTTPS proxy")
+            common.warn(f"traffic to {host} is not encrypted; use an SSH tunnel or an HTTPS proxy")
         url = f"http://{url_host(name)}:{port}/#token={login.token}"
         if as_json:
-            print_json({"url": url, "allow_writes": allow_writes})
+            common.print_json({"url": url, "allow_writes": allow_writes})
         else:
-            print_line(f"serving {admin.journal.path}{'' if allow_writes else ' read-only'}; press Ctrl+C to stop")
-            print_line(url)
+            common.print_line(
+                f"serving {admin.journal.path}{'' if allow_writes else ' read-only'}; press Ctrl+C to stop"
+            )
+            common.print_line(url)
         sys.stdout.flush()
         # A browser that disconnects must not end the process.
         stack.callback(_platform.set_sigpipe, _platform.set_sigpipe(signal.SIG_IGN))
@@ -69,4 +71,4 @@ def _listen(host: str, port: int) -> socket.socket:
     try:
         return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except OSError as error:
-        fail(f"cannot listen on {host}, port {port}: {error.strerror}; pass another --host or --port")
+        common.fail(f"cannot listen on {host}, port {port}: {error.strerror}; pass another --host or --port")

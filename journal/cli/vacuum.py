@@ -10,4 +10,7 @@ def vacuum(path: JournalPath, as_json: AsJson = False) -> None:
     """
     with open_journal(path, readonly=False) as j:
         freed = j.vacuum()
-    print_json({"freed_bytes": freed}) if as_json else print_line(f"freed {freed:,} bytes")
+    if as_json:
+        print_json({"freed_bytes": freed})
+    else:
+        print_line(f"freed {freed:,} bytes")

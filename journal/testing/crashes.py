@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
+from journal.testing import trials
 from journal.testing.analysis import State, baseline_violations, crash_violations
 from journal.testing.injector import Trace
 from journal.testing.recipient import FakeRecipient, Recipient
 from journal.testing.report import CATEGORIES, CrashReport
-from journal.testing.trials import RESTARTS_MAX, CodeCrash, Crash, RequestCrash, Runner, fake_state
 from recovery.retry import Duration, to_seconds
 
 _STABLE_KEYS: Final = "use the same operation IDs and effect keys at every start"
@@ -50,7 +50,7 @@ def crash_points(
     """
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a positive integer; got {points_max!r}")
-    runner = Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of)
+    runner = trials.Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of)
     baseline, first_start, crashes = _run_baseline(runner)
     ideal = _run_ideal(runner, baseline)
     violations = list(baseline_violations(ideal=ideal, baseline=baseline))
@@ -98,7 +98,9 @@ def after_crash(
     """
     if type(number) is not int:
         raise TypeError(f"number must be an integer from Violation.number; got {number!r}")
-    runner = Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key)
+    runner = trials.Runner(
+        scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key
+    )
     _, _, crashes = _run_baseline(runner)
     if not 1 <= number <= len(crashes):
         raise ValueError(f"number must be between 1 and {len(crashes)}; got {number}")
@@ -108,20 +110,20 @@ def after_crash(
         yield path
 
 
-def _run_baseline(runner: Runner) -> tuple[State, Trace, list[Crash]]:
+def _run_baseline(runner: trials.Runner) -> tuple[State, Trace, list[trials.Crash]]:
     """Run and restart the scenario without a crash.
 
     Return the final state, the trace of the first execution, and the crashes that can be injected into that execution.
     """
     with runner.trial() as path:
         trace = runner.start(path)
-        crashes: list[Crash] = [
-            RequestCrash(fake, request, is_done)
+        crashes: list[trials.Crash] = [
+            trials.RequestCrash(fake, request, is_done)
             for fake in runner.fakes
             for request in range(1, len(fake.requested_keys()) + 1)
             for is_done in (False, True)
         ]
-        crashes += [CodeCrash(point, is_critical) for point, is_critical in enumerate(trace.points, 1)]
+        crashes += [trials.CodeCrash(point, is_critical) for point, is_critical in enumerate(trace.points, 1)]
         state, is_stable = runner.restart_until_stable(
             path, runner.observe(path, trace), context="after a clean restart"
         )
@@ -131,12 +133,12 @@ def _run_baseline(runner: Runner) -> tuple[State, Trace, list[Crash]]:
             )
         _check_deliveries(runner, state)
     if not is_stable:
-        raise RuntimeError(f"the scenario still does new work after {RESTARTS_MAX} restarts; {_STABLE_KEYS}")
+        raise RuntimeError(f"the scenario still does new work after {trials.RESTARTS_MAX} restarts; {_STABLE_KEYS}")
     _check_key_mapping(runner, state)
     return state, trace, crashes
 
 
-def _run_ideal(runner: Runner, baseline: State) -> State:
+def _run_ideal(runner: trials.Runner, baseline: State) -> State:
     """Return the final state without injected faults, and check that another trial delivers the same keys."""
     ideal = baseline
     if baseline.faulted:
@@ -156,10 +158,10 @@ def _run_ideal(runner: Runner, baseline: State) -> State:
     return ideal
 
 
-def _check_deliveries(runner: Runner, baseline: State) -> None:
+def _check_deliveries(runner: trials.Runner, baseline: State) -> None:
     """Raise `RuntimeError` if the run without a crash leaves a recipient unused or delivers a key twice."""
     for number, recipient in enumerate(runner.recipients, 1):
-        deliveries, fake = recipient.deliveries(), fake_state(recipient)
+        deliveries, fake = recipient.deliveries(), trials.fake_state(recipient)
         if not any(deliveries.values()) and not (fake and fake.faulted_keys()):
             errors = "".join(f"\n{key!r}: {error}" for key, error in baseline.errors.items())
             raise RuntimeError(
@@ -177,7 +179,7 @@ def _check_deliveries(runner: Runner, baseline: State) -> None:
                 raise RuntimeError(f"{key!r} is duplicated even without a crash; {fix}")
 
 
-def _check_key_mapping(runner: Runner, state: State) -> None:
+def _check_key_mapping(runner: trials.Runner, state: State) -> None:
     """Raise `RuntimeError` if deliveries cannot be matched to effects, because that would hide lost effects."""
     accepted = {key for key, phase in state.phases.items() if phase == "accepted"}
     undelivered = accepted - state.deliveries.keys() - state.faulted
@@ -202,7 +204,7 @@ def _check_key_mapping(runner: Runner, state: State) -> None:
         )
 
 
-def _choose(crashes: Sequence[Crash], count: int) -> list[int]:
+def _choose(crashes: Sequence[trials.Crash], count: int) -> list[int]:
     """Select up to `count` crash numbers.
 
     Prefer crashes at a delivery, commit, `run` or `reconcile`, or inside `run`.

@@ -17,7 +17,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from journal import Accepted, App, EffectRecord, Journal, Key, NotPerformed, Uncertain, errors
+import journal
 from journal.admin import Admin, EffectDetail
 from journal.ui.rendering import build_url, to_json
 from journal.ui.security import error_page, page, read_form, root_of
@@ -38,7 +38,7 @@ _STALE: Final = "This page is out of date, so nothing was changed. Reload it and
 class Site:
     """Connects the views to a journal."""
 
-    def __init__(self, source: App | Journal, allow_writes: bool) -> None:
+    def __init__(self, source: journal.App | journal.Journal, allow_writes: bool) -> None:
         self._source, self._allow_writes = source, allow_writes
 
     def router(self) -> Starlette:
@@ -56,7 +56,7 @@ class Site:
         return Starlette(routes=routes, exception_handlers={HTTPException: error_page})
 
     def _admin(self) -> Admin:
-        return Admin(self._source.journal if isinstance(self._source, App) else self._source)
+        return Admin(self._source.journal if isinstance(self._source, journal.App) else self._source)
 
     def _page(self, path: str, name: str, view: Callable[[Admin, Fields], dict[str, Any]]) -> Route:
         def endpoint(request: Request) -> Response:
@@ -145,7 +145,7 @@ def _search(admin: Admin, query: Fields) -> dict[str, Any]:
             if text.casefold()
             in to_json([each.record.key, each.record.error, each.arguments, each.operation]).casefold()
         ]
-        prefixes: list[Key] = [text, (text,)]
+        prefixes: list[journal.Key] = [text, (text,)]
         with contextlib.suppress(ValueError):
             prefixes.append(_key(query, "q"))
         for prefix in prefixes:
@@ -164,25 +164,25 @@ def _change_job(admin: Admin, query: Fields, form: Fields, **options: Any) -> No
 
 
 def _resolve(admin: Admin, query: Fields, form: Fields, **options: Any) -> None:
-    outcome: Accepted[Any] | NotPerformed | Uncertain
+    outcome: journal.Accepted[Any] | journal.NotPerformed | journal.Uncertain
     match action := _required(form, "action"):
         case "accepted":
-            outcome = Accepted(_decode(form, "result", Any))
+            outcome = journal.Accepted(_decode(form, "result", Any))
         case "resend" | "not-performed":
-            outcome = NotPerformed(options["reason"])
+            outcome = journal.NotPerformed(options["reason"])
         case "uncertain":
-            outcome = Uncertain()
+            outcome = journal.Uncertain()
         case _:
             raise ValueError(f"action must be accepted, resend, not-performed or uncertain, not {action!r}")
     try:
         admin.resolve(_key(query, "key"), outcome, resend=action == "resend", **options)
-    except errors.EffectConflictError as error:
+    except journal.errors.EffectConflictError as error:
         if error.record and error.record.position != options["expected_position"]:
             raise HTTPException(409, _STALE) from error
         raise
 
 
-def _details(admin: Admin, records: Iterator[EffectRecord]) -> list[EffectDetail]:
+def _details(admin: Admin, records: Iterator[journal.EffectRecord]) -> list[EffectDetail]:
     return [detail for record in records if (detail := admin.effect(record.key))]
 
 
@@ -207,13 +207,13 @@ def _key(fields: Fields, name: str) -> Any:
 def _http_errors() -> Iterator[None]:
     try:
         yield
-    except (errors.JobNotFoundError, errors.EffectPrunedError) as error:
+    except (journal.errors.JobNotFoundError, journal.errors.EffectPrunedError) as error:
         raise HTTPException(404, str(error)) from error
-    except errors.JobConflictError as error:
+    except journal.errors.JobConflictError as error:
         raise HTTPException(409, _STALE) from error
-    except (errors.EffectConflictError, errors.EffectInFlightError) as error:
+    except (journal.errors.EffectConflictError, journal.errors.EffectInFlightError) as error:
         raise HTTPException(409, str(error)) from error
-    except (errors.JournalError, OSError) as error:
+    except (journal.errors.JournalError, OSError) as error:
         raise HTTPException(503, str(error)) from error
     except (ValueError, TypeError) as error:
         raise HTTPException(400, str(error)) from error

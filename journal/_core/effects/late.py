@@ -6,11 +6,11 @@ import contextlib
 
 from msgspec.structs import replace
 
+from journal import _store
 from journal._core.effects.ledger import advance, phase_of, read_state
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Steps
 from journal._records import ACCEPTED, LATE, PRECEDING, VIA_RUN, EffectEntry
-from journal._store import Decision, Reader, Row, SpaceClass, Write, index_keys
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]
@@ -36,7 +36,7 @@ def commit_unsent(ctx: Context, encoded_key: bytes) -> Steps[None]:
             mark_sent(ctx, unsent)
 
 
-def commit_decision(ctx: Context, unsent: Unsent) -> Decision:
+def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
     """Return the decision that commits an event which `postpone` queued.
 
     If the intent is still open, the event ends it. If a failover lost the intent of a successful run, both are written.
@@ -44,32 +44,32 @@ def commit_decision(ctx: Context, unsent: Unsent) -> Decision:
     """
     intent, ending = unsent
 
-    def decide(reader: Reader, _: object) -> Write:
-        write = Write(space_class=SpaceClass.OUTCOME)
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        write = _store.Write(space_class=_store.SpaceClass.OUTCOME)
         # If another thread has sent it, the key may already have a new intent with the same fields.
         if id(unsent) in ctx.unsent:
             with contextlib.suppress(EffectPrunedError):
                 state = read_state(reader, intent.key)
                 if state is not None and state.record == intent:
-                    write = advance(state, [replace(ending, previous=state.position)], SpaceClass.OUTCOME)
+                    write = advance(state, [replace(ending, previous=state.position)], _store.SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
                     # A failover lost the intent, and perhaps its operation. Without a record, the effect would run again.
                     first = replace(intent, previous=state.position if state else 0, operation=0)
                     write = advance(
-                        state, [first, replace(ending, previous=PRECEDING, operation=0)], SpaceClass.OUTCOME
+                        state, [first, replace(ending, previous=PRECEDING, operation=0)], _store.SpaceClass.OUTCOME
                     )
                 elif ending.via is VIA_RUN:
                     event = replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
                     is_recorded = state and any(row.record == ending for row in read_events(reader, state))
-                    if not is_recorded and not any(reader.get(index_keys(event))):
+                    if not is_recorded and not any(reader.get(_store.index_keys(event))):
                         write.records = [event]
         write.answer = unsent
         return write
 
-    return Decision(decide)
+    return _store.Decision(decide)
 
 
-def _is_lost(reader: Reader, state: Row[EffectEntry] | None, intent: EffectEntry) -> bool:
+def _is_lost(reader: _store.Reader, state: _store.Row[EffectEntry] | None, intent: EffectEntry) -> bool:
     """Return whether `intent` is missing from the log, and the effect appears new or failed and so could run again."""
     events = read_events(reader, state) if state else []
     return phase_of(state) in ("none", "failed") and all(row.record != intent for row in events)

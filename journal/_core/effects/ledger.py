@@ -12,63 +12,37 @@ from typing import Any, Final
 
 import msgspec
 
+from journal import _records, _store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
-from journal._records import (
-    ACCEPTED,
-    AT_MOST_ONCE,
-    CLEARED,
-    FAILED,
-    INTENT,
-    RELEASED,
-    UNCERTAIN,
-    VIA_RESOLVE,
-    VIA_RUN,
-    EffectEntry,
-    Guarantee,
-    Phase,
-    Via,
-)
-from journal._store import (
-    DIGEST_BYTES,
-    EFFECTS,
-    NAME_BYTES_MAX,
-    OPEN,
-    PHASES,
-    PRUNED,
-    Reader,
-    Row,
-    SpaceClass,
-    Write,
-    index_keys,
-    scan_all,
-    shorten,
-)
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
 from journal.values import EffectEvent, EffectRecord
 
-SETTLED: Final = (ACCEPTED, UNCERTAIN)
+SETTLED: Final = (_records.ACCEPTED, _records.UNCERTAIN)
 
 NEVER_RAN: Final = ("passed", "not-started")
 """Reasons of a `failed` event without a run: `recover` passed the effect, or withdrew an intent before running it."""
 
-_OUTCOMES: Final = frozenset({ACCEPTED, UNCERTAIN, FAILED})
+_OUTCOMES: Final = frozenset({_records.ACCEPTED, _records.UNCERTAIN, _records.FAILED})
 
-TRANSITIONS: Final[dict[Phase | None, frozenset[Phase]]] = {
-    None: frozenset({INTENT, FAILED}),
-    INTENT: _OUTCOMES | {INTENT, RELEASED, CLEARED},
-    RELEASED: _OUTCOMES | {INTENT, CLEARED},
-    FAILED: _OUTCOMES | {INTENT, CLEARED},
-    UNCERTAIN: _OUTCOMES | {CLEARED},
-    ACCEPTED: frozenset({CLEARED}),
-    CLEARED: frozenset({INTENT, FAILED}),
+TRANSITIONS: Final[dict[_records.Phase | None, frozenset[_records.Phase]]] = {
+    None: frozenset({_records.INTENT, _records.FAILED}),
+    _records.INTENT: _OUTCOMES | {_records.INTENT, _records.RELEASED, _records.CLEARED},
+    _records.RELEASED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
+    _records.FAILED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
+    _records.UNCERTAIN: _OUTCOMES | {_records.CLEARED},
+    _records.ACCEPTED: frozenset({_records.CLEARED}),
+    _records.CLEARED: frozenset({_records.INTENT, _records.FAILED}),
 }
 """The events that may follow each event."""
 
-OPERATOR_ONLY: Final = frozenset((UNCERTAIN, outcome) for outcome in _OUTCOMES)
+OPERATOR_ONLY: Final = frozenset((_records.UNCERTAIN, outcome) for outcome in _OUTCOMES)
 """Transitions that only `resolve` makes."""
 
-IDEMPOTENT_ONLY: Final = frozenset({(INTENT, INTENT), (RELEASED, INTENT)} | {(FAILED, after) for after in _OUTCOMES})
+IDEMPOTENT_ONLY: Final = frozenset(
+    {(_records.INTENT, _records.INTENT), (_records.RELEASED, _records.INTENT)}
+    | {(_records.FAILED, after) for after in _OUTCOMES}
+)
 """Transitions that repeat an open effect, or reconcile a failed one. `resolve` can also change any failed effect."""
 
 
@@ -76,21 +50,23 @@ class InvalidTransitionError(AssertionError):
     """Raised if the library attempts a transition that the tables forbid. This is a bug."""
 
 
-def check_transition(before: Phase | None, after: Phase, guarantee: Guarantee, via: Via | None) -> None:
+def check_transition(
+    before: _records.Phase | None, after: _records.Phase, guarantee: _records.Guarantee, via: _records.Via | None
+) -> None:
     """Raise `InvalidTransitionError` unless one event may follow the other."""
     pair = (before, after)
-    is_restricted = pair in OPERATOR_ONLY or (guarantee is AT_MOST_ONCE and pair in IDEMPOTENT_ONLY)
-    if after not in TRANSITIONS[before] or (is_restricted and via is not VIA_RESOLVE):
+    is_restricted = pair in OPERATOR_ONLY or (guarantee is _records.AT_MOST_ONCE and pair in IDEMPOTENT_ONLY)
+    if after not in TRANSITIONS[before] or (is_restricted and via is not _records.VIA_RESOLVE):
         raise InvalidTransitionError(f"{before!r} to {after!r} for {guarantee!r} via {via!r}")
 
 
-def restart(last: EffectEntry, position: int, first: EffectEntry) -> EffectEntry:
+def restart(last: _records.EffectEntry, position: int, first: _records.EffectEntry) -> _records.EffectEntry:
     """Return the intent for another attempt. `last` is the key's latest event, which is stored at `position`.
 
     `first` is the new intent, built as if the key had no history. The result adds that history, such as the attempts.
     """
     check_transition(last.phase, first.phase, first.guarantee, None)
-    if last.phase is CLEARED:
+    if last.phase is _records.CLEARED:
         return msgspec.structs.replace(first, previous=position)
     return msgspec.structs.replace(
         first,
@@ -103,13 +79,19 @@ def restart(last: EffectEntry, position: int, first: EffectEntry) -> EffectEntry
     )
 
 
-def follow(state: Row[EffectEntry], phase: Phase, at: int, via: Via | None = None, **fields: Any) -> EffectEntry:
+def follow(
+    state: _store.Row[_records.EffectEntry],
+    phase: _records.Phase,
+    at: int,
+    via: _records.Via | None = None,
+    **fields: Any,
+) -> _records.EffectEntry:
     """Build the next event after `state`, with the given `phase` and `fields`. For an intent, use `restart`."""
     last = state.record
     check_transition(last.phase, phase, last.guarantee, via)
-    if phase is RELEASED or phase is FAILED:
+    if phase is _records.RELEASED or phase is _records.FAILED:
         fields.update(grace=last.grace, not_after=last.not_after, started_at=last.started_at or last.at)
-    return EffectEntry(
+    return _records.EffectEntry(
         phase,
         last.key,
         at,
@@ -125,45 +107,47 @@ def follow(state: Row[EffectEntry], phase: Phase, at: int, via: Via | None = Non
     )
 
 
-def accept(started: Row[EffectEntry], at: int, proof: bytes) -> EffectEntry:
+def accept(started: _store.Row[_records.EffectEntry], at: int, proof: bytes) -> _records.EffectEntry:
     """Build the `ACCEPTED` event for a successful run of the intent `started`. This is a faster form of `follow`."""
     intent = started.record
     return msgspec.structs.replace(
         intent,
-        phase=ACCEPTED,
+        phase=_records.ACCEPTED,
         at=at,
         previous=started.position,
         grace=0,
         not_after=0,
-        via=VIA_RUN,
+        via=_records.VIA_RUN,
         proof=proof,
         may_have_happened=False,
     )
 
 
 def advance(
-    state: Row[EffectEntry] | None, entries: Sequence[EffectEntry], space_class: SpaceClass = SpaceClass.NEW_WORK
-) -> Write:
+    state: _store.Row[_records.EffectEntry] | None,
+    entries: Sequence[_records.EffectEntry],
+    space_class: _store.SpaceClass = _store.SpaceClass.NEW_WORK,
+) -> _store.Write:
     """Return a write that appends one effect's `entries`, and conflicts unless `state` is still its last event."""
     if state is None:
         closed, pruned, opened = row_keys(entries[0].key)
-        return Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
+        return _store.Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
     last = state.record
-    if last.phase is INTENT and len(last.key) <= NAME_BYTES_MAX:  # the common case of `index_keys`
-        opened = OPEN + last.key
-        return Write({opened: state.position}, entries, ((opened, None),), space_class)
-    keys = index_keys(last)
-    return Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
+    if last.phase is _records.INTENT and len(last.key) <= _store.NAME_BYTES_MAX:  # the common case of `index_keys`
+        opened = _store.OPEN + last.key
+        return _store.Write({opened: state.position}, entries, ((opened, None),), space_class)
+    keys = _store.index_keys(last)
+    return _store.Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     """Return an effect's row keys in the tables `(EFFECTS, PRUNED, OPEN)`. At most one of these rows exists."""
-    name = encoded_key if len(encoded_key) <= NAME_BYTES_MAX else shorten(encoded_key)
-    closed = EFFECTS + name
-    return closed, PRUNED + sha256(closed).digest()[:DIGEST_BYTES], OPEN + name
+    name = encoded_key if len(encoded_key) <= _store.NAME_BYTES_MAX else _store.shorten(encoded_key)
+    closed = _store.EFFECTS + name
+    return closed, _store.PRUNED + sha256(closed).digest()[: _store.DIGEST_BYTES], _store.OPEN + name
 
 
-def read_state(reader: Reader, encoded_key: bytes) -> Row[EffectEntry] | None:
+def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
     """Read a key's state.
 
     Raises:
@@ -176,7 +160,7 @@ def read_state(reader: Reader, encoded_key: bytes) -> Row[EffectEntry] | None:
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[Row | None], encoded_key: bytes) -> Row[EffectEntry] | None:
+def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
     """Return the row of an effect's last event, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.
@@ -187,36 +171,36 @@ def pick_state(rows: Sequence[Row | None], encoded_key: bytes) -> Row[EffectEntr
     return closed or opened
 
 
-def phase_prefix(phase: Phase) -> bytes:
+def phase_prefix(phase: _records.Phase) -> bytes:
     """Return the prefix of the rows that list the open (`INTENT`), failed, uncertain or cleared effects."""
-    return OPEN if phase is INTENT else PHASES + bytes([phase])
+    return _store.OPEN if phase is _records.INTENT else _store.PHASES + bytes([phase])
 
 
-def scan_phases(reader: Reader, *phases: Phase) -> Iterator[Row[EffectEntry]]:
+def scan_phases(reader: _store.Reader, *phases: _records.Phase) -> Iterator[_store.Row[_records.EffectEntry]]:
     """Yield the states of all effects in the given phases, corrupt ones included."""
     for phase in phases:
-        yield from scan_all(reader, phase_prefix(phase))
+        yield from _store.scan_all(reader, phase_prefix(phase))
 
 
-def may_have_happened(entry: EffectEntry) -> bool:
+def may_have_happened(entry: _records.EffectEntry) -> bool:
     """Return whether an unfinished effect may have reached its recipient."""
-    return entry.phase is not FAILED or entry.may_have_happened
+    return entry.phase is not _records.FAILED or entry.may_have_happened
 
 
-def is_permanent(entry: EffectEntry) -> bool:
+def is_permanent(entry: _records.EffectEntry) -> bool:
     """Return whether an effect failed with an exception that was declared as permanent."""
-    return entry.via is VIA_RUN and entry.reason == "permanent"
+    return entry.via is _records.VIA_RUN and entry.reason == "permanent"
 
 
-def phase_of(state: Row[EffectEntry] | None) -> str:
+def phase_of(state: _store.Row[_records.EffectEntry] | None) -> str:
     """Return the public name of a state's phase, or "none"."""
-    phase = CLEARED if state is None else state.record.phase
-    return {CLEARED: "none", RELEASED: "intent"}.get(phase, phase.label)
+    phase = _records.CLEARED if state is None else state.record.phase
+    return {_records.CLEARED: "none", _records.RELEASED: "intent"}.get(phase, phase.label)
 
 
-def record_of(state: Row[EffectEntry] | None) -> EffectRecord | None:
+def record_of(state: _store.Row[_records.EffectEntry] | None) -> EffectRecord | None:
     """Return the public form of a state, or `None` if the key is new."""
-    if state is None or state.record.phase is CLEARED:
+    if state is None or state.record.phase is _records.CLEARED:
         return None
     event = event_of(state)
     return EffectRecord(
@@ -235,7 +219,7 @@ def record_of(state: Row[EffectEntry] | None) -> EffectRecord | None:
     )
 
 
-def event_of(row: Row[EffectEntry]) -> EffectEvent:
+def event_of(row: _store.Row[_records.EffectEntry]) -> EffectEvent:
     """Return the public form of an event. Raise `CorruptRecordError` if its key or proof does not decode."""
     entry = row.record
     key: Key | None = None
@@ -259,14 +243,14 @@ def event_of(row: Row[EffectEntry]) -> EffectEvent:
     )
 
 
-def read_effect(reader: Reader, encoded_key: bytes) -> Row[EffectEntry] | None:
+def read_effect(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
     """Read an effect's state, or `None` if it is new or pruned."""
     closed, _, opened = reader.get(row_keys(encoded_key))
     return closed or opened
 
 
-def is_open(state: Row[EffectEntry] | None) -> bool:
+def is_open(state: _store.Row[_records.EffectEntry] | None) -> bool:
     """Return whether an effect may have happened and has no final outcome."""
-    if state is None or state.record.phase in (*SETTLED, CLEARED):
+    if state is None or state.record.phase in (*SETTLED, _records.CLEARED):
         return False
     return may_have_happened(state.record) and not is_permanent(state.record)

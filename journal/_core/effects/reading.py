@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
+from journal import _store
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._core.effects.ledger import event_of, phase_prefix, read_state, record_of
 from journal._core.validation import check_limit
@@ -19,47 +20,33 @@ from journal._records import (
     UNCERTAIN,
     EffectEntry,
 )
-from journal._store import (
-    EFFECTS,
-    LATE_OUTCOMES,
-    NAME_BYTES_MAX,
-    OPEN,
-    PAGE_RECORDS,
-    PHASES,
-    Reader,
-    Row,
-    digest,
-    prefix_end,
-    scan_all,
-    superseded,
-)
 from journal.errors import CorruptRecordError
 from journal.values import EffectEvent, EffectRecord
 
 # `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
-_UNFINISHED_TABLES: Final = (OPEN, phase_prefix(FAILED), OPEN)
+_UNFINISHED_TABLES: Final = (_store.OPEN, phase_prefix(FAILED), _store.OPEN)
 _TABLES_BY_PHASE: Final = {
-    None: (OPEN, EFFECTS, OPEN),
-    "intent": (OPEN,),
-    "accepted": (EFFECTS,),
+    None: (_store.OPEN, _store.EFFECTS, _store.OPEN),
+    "intent": (_store.OPEN,),
+    "accepted": (_store.EFFECTS,),
     "uncertain": (phase_prefix(UNCERTAIN),),
     "failed": (phase_prefix(FAILED),),
 }
 
 
-def record(reader: Reader, key: Any) -> EffectRecord | None:
+def record(reader: _store.Reader, key: Any) -> EffectRecord | None:
     """Return an effect's record, or `None` if the key is new."""
     return record_of(read_state(reader, encode_key(key)))
 
 
-def history(reader: Reader, key: Any) -> list[EffectEvent]:
+def history(reader: _store.Reader, key: Any) -> list[EffectEvent]:
     """Return an effect's events, oldest first."""
     encoded_key = encode_key(key)
     rows = _read_current_events(reader, encoded_key) + read_late_events(reader, encoded_key)
     return [event_of(row) for row in sorted(rows, key=attrgetter("position"))]
 
 
-def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row[EffectEntry]]:
+def _read_current_events(reader: _store.Reader, encoded_key: bytes) -> list[_store.Row[EffectEntry]]:
     while (state := read_state(reader, encoded_key)) is not None:
         try:
             return read_events(reader, state)
@@ -69,16 +56,16 @@ def _read_current_events(reader: Reader, encoded_key: bytes) -> list[Row[EffectE
     return []
 
 
-def read_late_events(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
+def read_late_events(reader: _store.Reader, encoded_key: bytes | None = None) -> list[_store.Row[EffectEntry]]:
     """Read the `late` events of one key, or of all keys. Corrupt rows are left to `verify`."""
-    prefix = LATE_OUTCOMES if encoded_key is None else LATE_OUTCOMES + digest(encoded_key)
-    return [row for row in scan_all(reader, prefix) if row.problem is None]
+    prefix = _store.LATE_OUTCOMES if encoded_key is None else _store.LATE_OUTCOMES + _store.digest(encoded_key)
+    return [row for row in _store.scan_all(reader, prefix) if row.problem is None]
 
 
-def read_events(reader: Reader, state: Row[EffectEntry]) -> list[Row[EffectEntry]]:
+def read_events(reader: _store.Reader, state: _store.Row[EffectEntry]) -> list[_store.Row[EffectEntry]]:
     """Read an effect's events, from the given one back to the first."""
     rows, key = [state], state.record.key
-    while position := superseded(rows[-1].position, rows[-1].record):
+    while position := _store.superseded(rows[-1].position, rows[-1].record):
         if not 0 < position < rows[-1].position:
             raise CorruptRecordError(rows[-1].position, "its link to the previous event is invalid", decode_key(key))
         (row,) = reader.read_log(position - 1, 1)
@@ -88,7 +75,9 @@ def read_events(reader: Reader, state: Row[EffectEntry]) -> list[Row[EffectEntry
     return rows
 
 
-def effect_pages(reader: Reader, phase: Any, prefix: Any, after: Any, limit: Any) -> Iterator[list[EffectRecord]]:
+def effect_pages(
+    reader: _store.Reader, phase: Any, prefix: Any, after: Any, limit: Any
+) -> Iterator[list[EffectRecord]]:
     """Iterate over pages of effects in key order. Skip corrupt effects, and raise `CorruptRecordError` at the end."""
     if not isinstance(phase, str | None) or phase not in _TABLES_BY_PHASE:
         raise ValueError(f"phase must be one of intent, accepted, uncertain, failed, not {phase!r}")
@@ -97,14 +86,14 @@ def effect_pages(reader: Reader, phase: Any, prefix: Any, after: Any, limit: Any
     return _record_pages(pages, phase, check_limit(limit), list_corrupt=False)
 
 
-def unfinished_pages(reader: Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
+def unfinished_pages(reader: _store.Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
     """Iterate over open and failed effects. A corrupt one is listed with the reason `corrupt` if its key is known."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
     return _record_pages(pages, None, math.inf, list_corrupt=True)
 
 
 def _record_pages(
-    pages: Iterator[list[Row[EffectEntry]]], phase: str | None, left: float, *, list_corrupt: bool
+    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: float, *, list_corrupt: bool
 ) -> Iterator[list[EffectRecord]]:
     failure = None
     while left and (rows := next(pages, None)) is not None:
@@ -116,7 +105,7 @@ def _record_pages(
                 if not list_corrupt or error.key is None:
                     failure = failure or error
                     continue
-                key, label = decode_key(effect_key_of(row)), "intent" if row.key.startswith(OPEN) else "failed"
+                key, label = decode_key(effect_key_of(row)), "intent" if row.key.startswith(_store.OPEN) else "failed"
                 found = EffectRecord(key, "", label, 0, 0, 0, None, None, "corrupt", error.reason, "", row.position)
             if found is not None and phase in (None, found.phase):
                 records.append(found)
@@ -128,7 +117,7 @@ def _record_pages(
         raise failure
 
 
-def checked_record(row: Row[EffectEntry]) -> EffectRecord | None:
+def checked_record(row: _store.Row[EffectEntry]) -> EffectRecord | None:
     """Return the record for a scanned row. Raise `CorruptRecordError`, with the key if known, if it is corrupt."""
     if row.problem is not None:
         key = effect_key_of(row)
@@ -136,30 +125,30 @@ def checked_record(row: Row[EffectEntry]) -> EffectRecord | None:
     return record_of(row)
 
 
-def effect_key_of(row: Row[EffectEntry]) -> bytes:
+def effect_key_of(row: _store.Row[EffectEntry]) -> bytes:
     """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
     if row.problem is None:
         return row.record.key
-    name = row.key[2 if row.key.startswith(PHASES) else 1 :]
-    return name if row.position and len(name) <= NAME_BYTES_MAX else b""
+    name = row.key[2 if row.key.startswith(_store.PHASES) else 1 :]
+    return name if row.position and len(name) <= _store.NAME_BYTES_MAX else b""
 
 
 def _scan_effects(
-    reader: Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
-) -> Iterator[list[Row[EffectEntry]]]:
+    reader: _store.Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
+) -> Iterator[list[_store.Row[EffectEntry]]]:
     """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
-    start = max(prefix, after)[:NAME_BYTES_MAX]
-    end = prefix_end(prefix[:NAME_BYTES_MAX]) if prefix else b"\xff" * (NAME_BYTES_MAX + 1)
-    rows: dict[bytes, Row[EffectEntry]] = {}
+    start = max(prefix, after)[: _store.NAME_BYTES_MAX]
+    end = _store.prefix_end(prefix[: _store.NAME_BYTES_MAX]) if prefix else b"\xff" * (_store.NAME_BYTES_MAX + 1)
+    rows: dict[bytes, _store.Row[EffectEntry]] = {}
     while start < end:
         stop = end
         for table in tables:
-            if page := reader.scan(table + start, table + stop, PAGE_RECORDS):
+            if page := reader.scan(table + start, table + stop, _store.PAGE_RECORDS):
                 yield [row for row in page if not row.position]  # Their keys are unreliable, so they cannot be merged.
                 rows.update({row.key[len(table) :]: row for row in page if row.position})
                 stop = min(stop, page[-1].key[len(table) :] + b"\x00")
         # Shortened keys with a common start are not in order, so they are held back until all of them were read.
-        complete = end if stop == end else stop[:NAME_BYTES_MAX]
+        complete = end if stop == end else stop[: _store.NAME_BYTES_MAX]
         ready = sorted([(effect_key_of(row), row) for name, row in rows.items() if name < complete], key=itemgetter(0))
         yield [row for key, row in ready if not key or (key > after and has_prefix(key, prefix))]
         rows = {name: row for name, row in rows.items() if complete <= name < stop}

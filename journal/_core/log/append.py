@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.log import snapshots
@@ -21,20 +22,6 @@ from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
 from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import ERASED_PREFIX, CompactionRecord, OperationRecord, ResetRecord, is_erased
-from journal._store import (
-    DIGEST_BYTES,
-    EPOCHS,
-    NAME_BYTES_MAX,
-    STREAMS,
-    Conflict,
-    Decision,
-    Reader,
-    Receipt,
-    Row,
-    Write,
-    digest,
-    identity_key,
-)
 from journal.errors import IdentityConflictError, InvalidOperationError, SequenceConflictError
 from journal.values import AlreadyCommitted, Committed
 
@@ -53,7 +40,7 @@ class Encoded(msgspec.Struct, frozen=True):
     """Operations for `append` that are already encoded, by op_id. `extend(write)` adds changes to the same commit."""
 
     drafts: dict[str, _Draft]
-    extend: Callable[[Write | Decision], Decision]
+    extend: Callable[[_store.Write | _store.Decision], _store.Decision]
 
 
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
@@ -80,18 +67,18 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     new = drafts
     while new:
         at, number = ctx.now(), epoch.number
-        guards, records = {EPOCHS + stream.encode(): epoch.position}, []
-        prefix = identity_key(stream, number, "")
+        guards, records = {_store.EPOCHS + stream.encode(): epoch.position}, []
+        prefix = _store.identity_key(stream, number, "")
         for op_id, (payload, _) in new.items():
             key = prefix + op_id.encode()
-            guards[key if len(key) <= NAME_BYTES_MAX else identity_key(stream, number, op_id)] = 0
-            payload_hash = sha256(payload).digest()[:DIGEST_BYTES]  # `digest`, inlined for speed
+            guards[key if len(key) <= _store.NAME_BYTES_MAX else _store.identity_key(stream, number, op_id)] = 0
+            payload_hash = sha256(payload).digest()[: _store.DIGEST_BYTES]  # `digest`, inlined for speed
             records.append(OperationRecord(stream, number, op_id, actor, at, payload_hash, payload))
         if expected is None and not hooks.run_on_append:
-            reply = yield extend(Write(guards, records)) if extend else Write(guards, records)
+            reply = yield extend(_store.Write(guards, records)) if extend else _store.Write(guards, records)
         else:
             reply = yield from _commit_checked(hooks, guards, records, expected, extend)
-        if type(reply) is Receipt:
+        if type(reply) is _store.Receipt:
             sequence, offset = reply.sequence, reply.position - reply.sequence
             for op_id, (_, value) in new.items():
                 results[op_id] = Committed(stream, sequence, sequence + offset, op_id, actor, at, value, False, number)
@@ -137,22 +124,22 @@ def _commit_checked(
     guards: dict[bytes, int],
     records: list[OperationRecord],
     expected: int | None,
-    extend: Callable[[Decision], Decision] | None,
-) -> Steps[Receipt | Conflict]:
+    extend: Callable[[_store.Decision], _store.Decision] | None,
+) -> Steps[_store.Receipt | _store.Conflict]:
     """Commit operations if the guards hold, the stream's sequence is as expected, and the hooks accept them."""
     stream = records[0].stream
 
-    def decide(loaded: State | None, reader: Reader, cache: dict[Any, Any]) -> Write:
-        stream_row, epoch_row, *identities = reader.get([STREAMS + stream.encode(), *guards])
+    def decide(loaded: State | None, reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
+        stream_row, epoch_row, *identities = reader.get([_store.STREAMS + stream.encode(), *guards])
         epoch, sequence = epoch_of(epoch_row), sequence_of(stream_row)
-        if any(identities) or epoch.position != guards[EPOCHS + stream.encode()]:
-            return Write(guards)  # positions are provisional here, but final in the resulting conflict
+        if any(identities) or epoch.position != guards[_store.EPOCHS + stream.encode()]:
+            return _store.Write(guards)  # positions are provisional here, but final in the resulting conflict
         if expected is not None and expected != sequence:
             raise SequenceConflictError(stream, sequence, expected)
         if hooks.reducer is None:
             for record in records:
                 hooks.check(stream, record.op_id, record.actor, record.payload, None)
-            return Write(guards, records)
+            return _store.Write(guards, records)
         projector = snapshots.Projector(hooks, stream)
         state = cache.get((State, stream))
         if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
@@ -160,14 +147,14 @@ def _commit_checked(
             state = cache[State, stream] = projector.current(reader, epoch, sequence, loaded)
         state, rows = projector.snapshot_if_due(reader, epoch, projector.apply_new(state, records))
         cache[State, stream] = state
-        return Write(guards, records, rows, answer=state)
+        return _store.Write(guards, records, rows, answer=state)
 
     loaded, generation = None, hooks.states.generation
     while True:
         with contextlib.suppress(snapshots.StaleStateError):
-            decision = Decision(partial(as_hook, decide, loaded))
-            reply: Receipt | Conflict = yield extend(decision) if extend else decision
-            if isinstance(reply, Receipt) and hooks.reducer is not None:
+            decision = _store.Decision(partial(as_hook, decide, loaded))
+            reply: _store.Receipt | _store.Conflict = yield extend(decision) if extend else decision
+            if isinstance(reply, _store.Receipt) and hooks.reducer is not None:
                 state = replace(reply.write.answer, position=reply.position + len(records) - 1)
                 hooks.states.put(stream, state, generation)
             return reply
@@ -175,7 +162,7 @@ def _commit_checked(
         loaded = yield from snapshots.Projector(hooks, stream).catch_up()
 
 
-def _cache_epoch(hooks: Hooks, stream: str, row: Row[CompactionRecord | ResetRecord] | None) -> Epoch:
+def _cache_epoch(hooks: Hooks, stream: str, row: _store.Row[CompactionRecord | ResetRecord] | None) -> Epoch:
     epoch = epoch_of(row)
     if row is not None:
         if len(hooks.epochs) >= EPOCHS_CACHED_MAX:
@@ -184,13 +171,15 @@ def _cache_epoch(hooks: Hooks, stream: str, row: Row[CompactionRecord | ResetRec
     return epoch
 
 
-def _answer_repeat(schema: Schema, row: Row[OperationRecord], epoch: Epoch, actor: str, draft: _Draft) -> _Result:
+def _answer_repeat(
+    schema: Schema, row: _store.Row[OperationRecord], epoch: Epoch, actor: str, draft: _Draft
+) -> _Result:
     """Return the earlier commit of a repeated op_id. Raise `IdentityConflictError` if the content or actor differs."""
     record = row.record
     payload, value = draft
     identity = (record.stream, record.sequence, row.position, record.op_id, record.actor)
     envelope = Committed(*identity, record.at, record.payload, repeated=True, epoch=record.epoch)
-    is_equal = record.payload_hash == digest(payload)
+    is_equal = record.payload_hash == _store.digest(payload)
     if not is_equal:
         stored = (
             schema.stored_fingerprint(record.payload)

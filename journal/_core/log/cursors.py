@@ -4,22 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from journal import _store
 from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_stream
 from journal._limits import STREAM_BYTES_MAX
 from journal._records import CursorRow
-from journal._store import (
-    CURSORS,
-    Decision,
-    Reader,
-    SpaceClass,
-    Write,
-    decode_row,
-    encode,
-    scan_all,
-)
 from journal.values import Cursor, SavedCursor
 
 
@@ -28,32 +19,32 @@ def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None
     key = cursor_key(name)
     row = CursorRow(check_int(cursor, "cursor"), None if stream is None else check_stream(stream), ctx.now())
 
-    def decide(reader: Reader, _: object) -> Write:
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
         check_cursor(reader, row.stream, row.cursor)
         # An existing cursor may have to advance before a full journal can be compacted.
-        space_class = SpaceClass.CLEANUP if reader.get([key])[0] else SpaceClass.NEW_WORK
-        return Write(rows=[(key, encode(row))], space_class=space_class)
+        space_class = _store.SpaceClass.CLEANUP if reader.get([key])[0] else _store.SpaceClass.NEW_WORK
+        return _store.Write(rows=[(key, _store.encode(row))], space_class=space_class)
 
-    yield Decision(decide)
+    yield _store.Decision(decide)
 
 
-def read_cursor(reader: Reader, name: Any) -> Cursor:
+def read_cursor(reader: _store.Reader, name: Any) -> Cursor:
     """Read a saved cursor, or 0."""
     (row,) = reader.get([cursor_key(name)])
-    return Cursor(0 if row is None else decode_row(row, CursorRow).cursor)
+    return Cursor(0 if row is None else _store.decode_row(row, CursorRow).cursor)
 
 
 def delete_cursor(name: Any) -> Steps[None]:
     """Delete a saved cursor if it exists."""
-    yield Write(rows=[(cursor_key(name), None)], space_class=SpaceClass.CLEANUP)
+    yield _store.Write(rows=[(cursor_key(name), None)], space_class=_store.SpaceClass.CLEANUP)
 
 
 def cursor_key(name: Any) -> bytes:
     """Validate a cursor's name and return the key of its row."""
-    return CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
+    return _store.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
 
 
-def read_cursors(reader: Reader) -> list[SavedCursor]:
+def read_cursors(reader: _store.Reader) -> list[SavedCursor]:
     """Read all saved cursors, sorted by name."""
-    rows = [(row.key[1:], decode_row(row, CursorRow)) for row in scan_all(reader, CURSORS)]
+    rows = [(row.key[1:], _store.decode_row(row, CursorRow)) for row in _store.scan_all(reader, _store.CURSORS)]
     return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, row.at) for name, row in rows]

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, decode_json
 from journal._core.log import append
@@ -23,21 +24,6 @@ from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_stream
 from journal._limits import ACTOR_BYTES_MAX
 from journal._records import OutboxRow
-from journal._store import (
-    OUTBOX,
-    PAGE_RECORDS,
-    REFUSED,
-    Decision,
-    Reader,
-    Row,
-    SpaceClass,
-    Write,
-    decode_row,
-    encode,
-    pack_u64,
-    prefix_end,
-    scan_all,
-)
 from journal.errors import (
     CorruptRecordError,
     IdentityConflictError,
@@ -68,12 +54,16 @@ def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], 
     """Check a pair of op_id and operation as `append` does, and return its `OutboxRow`."""
     stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     (op_id,), drafts = append.encode_operations(schema, stream, [item])
-    return encode(OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0]))
+    return _store.encode(OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0]))
 
 
-def first_page(reader: Reader) -> list[Row[None]]:
+def first_page(reader: _store.Reader) -> list[_store.Row[None]]:
     """Read the oldest waiting entries. Corrupt rows are left to `verify`."""
-    return [row for row in reader.scan(OUTBOX, prefix_end(OUTBOX), PAGE_RECORDS) if row.problem is None]
+    return [
+        row
+        for row in reader.scan(_store.OUTBOX, _store.prefix_end(_store.OUTBOX), _store.PAGE_RECORDS)
+        if row.problem is None
+    ]
 
 
 def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
@@ -87,7 +77,7 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
     while ctx.drains_outbox and done <= (limit or 0) and (rows := (yield Read(first_page))):
         if limit is None:
             limit = yield Read(_backlog)
-        entries = [(row.key, decode_row(row, OutboxRow)) for row in rows]
+        entries = [(row.key, _store.decode_row(row, OutboxRow)) for row in rows]
         with contextlib.suppress(_TakenError):
             for _, group in groupby(entries, lambda entry: (entry[1].stream, entry[1].actor)):
                 yield from _drain_group(ctx, hooks, batch := list(group), appended)
@@ -96,7 +86,7 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
 
 
 def _backlog(store: Any) -> int:
-    return int(store.count(OUTBOX))
+    return int(store.count(_store.OUTBOX))
 
 
 def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[int]) -> Steps[None]:
@@ -112,7 +102,9 @@ def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[i
     except _REFUSALS as error:
         if len(entries) == 1:
             reason = error_text(error, ctx.redact)
-            yield _deleting(entries, Write(rows=[(REFUSED + key[1:], encode(replace(first, reason=reason)))]))
+            yield _deleting(
+                entries, _store.Write(rows=[(_store.REFUSED + key[1:], _store.encode(replace(first, reason=reason)))])
+            )
             yield Log("error", "outbox_refused", {"stream": first.stream, "op_id": first.op_id, "error": reason})
             return
     half = len(entries) // 2
@@ -127,38 +119,38 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
     results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, deleting), first.actor, None)
     appended = sum(not result.repeated for result in results)
     if not appended:
-        yield deleting(Write())
+        yield deleting(_store.Write())
     return appended
 
 
-def _deleting(entries: _Entries, request: Write | Decision) -> Decision:
+def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _store.Decision:
     """Return a decision that applies `request` and deletes `entries`, or raises `_TakenError` if an entry is gone."""
     keys = [key for key, _ in entries]
 
-    def decide(reader: Reader, cache: dict[Any, Any]) -> Write:
+    def decide(reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
         # Compare the content too. After a failover, a new entry can have the ID of a lost one.
-        if [(row.key, decode_row(row, OutboxRow)) for row in reader.get(keys) if row] != entries:
+        if [(row.key, _store.decode_row(row, OutboxRow)) for row in reader.get(keys) if row] != entries:
             raise _TakenError
-        write = request.decide(reader, cache) if isinstance(request, Decision) else request
+        write = request.decide(reader, cache) if isinstance(request, _store.Decision) else request
         return replace(write, rows=[*write.rows, *((key, None) for key in keys)])
 
-    return Decision(decide)
+    return _store.Decision(decide)
 
 
 def drain_entry(ctx: Context, hooks: Hooks, entry_id: int) -> Steps[None]:
     """Drain until an entry is no longer waiting. Raise `OperationRefusedError` if it was refused."""
-    keys = [table + pack_u64(entry_id) for table in (OUTBOX, REFUSED)]
+    keys = [table + _store.pack_u64(entry_id) for table in (_store.OUTBOX, _store.REFUSED)]
     while (rows := (yield Read(lambda reader: reader.get(keys))))[0] and ctx.drains_outbox:
         yield from drain(ctx, hooks, 0)
     if rows[1]:
-        entry = decode_row(rows[1], OutboxRow)
+        entry = _store.decode_row(rows[1], OutboxRow)
         raise OperationRefusedError(entry.stream, entry.op_id, entry.actor, f"outbox entry {entry_id}: {entry.reason}")
 
 
-def list_entries(reader: Reader) -> list[OutboxEntry]:
+def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
     """Return the waiting and refused entries in ID order. See `Journal.outbox`."""
-    rows = [*scan_all(reader, OUTBOX), *scan_all(reader, REFUSED)]
-    found = {int.from_bytes(row.key[1:]): decode_row(row, OutboxRow) for row in rows}
+    rows = [*_store.scan_all(reader, _store.OUTBOX), *_store.scan_all(reader, _store.REFUSED)]
+    found = {int.from_bytes(row.key[1:]): _store.decode_row(row, OutboxRow) for row in rows}
     return [
         OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, decode_json(row.payload), row.reason)
         for number, row in sorted(found.items())
@@ -167,14 +159,16 @@ def list_entries(reader: Reader) -> list[OutboxEntry]:
 
 def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
     """Move a refused entry back to the outbox if `retry` is set, or else delete it. Return whether it existed."""
-    suffix = pack_u64(min(check_int(entry_id, "entry_id", 1), 1 << 63))
+    suffix = _store.pack_u64(min(check_int(entry_id, "entry_id", 1), 1 << 63))
 
-    def decide(reader: Reader, _: object) -> Write:
-        (row,) = reader.get([REFUSED + suffix])
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        (row,) = reader.get([_store.REFUSED + suffix])
         if row is None:
-            return Write()
-        again = encode(replace(decode_row(row, OutboxRow), reason=None)) if retry else None
-        return Write(rows=[(row.key, None), (OUTBOX + suffix, again)], space_class=SpaceClass.CLEANUP)
+            return _store.Write()
+        again = _store.encode(replace(_store.decode_row(row, OutboxRow), reason=None)) if retry else None
+        return _store.Write(
+            rows=[(row.key, None), (_store.OUTBOX + suffix, again)], space_class=_store.SpaceClass.CLEANUP
+        )
 
-    receipt = yield Decision(decide)
+    receipt = yield _store.Decision(decide)
     return bool(receipt.write.rows)

@@ -13,32 +13,15 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
-from journal._core.log import outbox
+from journal import _store
+from journal._core.log import outbox, streams as log_streams
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema, decode_envelope
-from journal._core.log.streams import (
-    FIRST_EPOCH,
-    Epoch,
-    check_cursor,
-    check_in_log,
-    epoch_of,
-    read_epoch,
-    read_floor,
-    read_stream,
-)
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int, check_limit, check_stream
 from journal._limits import STREAM_BYTES_MAX
 from journal._records import (
     is_erased,
-)
-from journal._store import (
-    EPOCHS,
-    PAGE_RECORDS,
-    STREAMS,
-    Reader,
-    Row,
-    scan_all,
 )
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
@@ -48,7 +31,7 @@ WAIT_INTERVAL_SECONDS: Final = 0.1
 """The longest pause between polls. Many callers may wait for hours."""
 
 
-def head(reader: Reader) -> Cursor:
+def head(reader: _store.Reader) -> Cursor:
     """Return the last position of the log."""
     return Cursor(reader.head())
 
@@ -77,12 +60,12 @@ def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
     return Cursor(position)
 
 
-def streams(reader: Reader) -> list[str]:
+def streams(reader: _store.Reader) -> list[str]:
     """Return the sorted names of all streams."""
-    return [_stream_name(reader, row) for row in scan_all(reader, STREAMS)]
+    return [_stream_name(reader, row) for row in _store.scan_all(reader, _store.STREAMS)]
 
 
-def _stream_name(reader: Reader, row: Row[None]) -> str:
+def _stream_name(reader: _store.Reader, row: _store.Row[None]) -> str:
     name = row.key[1:].decode(errors="replace")
     # The name in a corrupt row is still right if there are operations under it.
     is_too_long = len(name.encode()) > STREAM_BYTES_MAX
@@ -91,50 +74,55 @@ def _stream_name(reader: Reader, row: Row[None]) -> str:
     return name
 
 
-def sequence(reader: Reader, stream: Any) -> int:
+def sequence(reader: _store.Reader, stream: Any) -> int:
     """Return a stream's last sequence, or 0."""
-    _, last = read_stream(reader, check_stream(stream))
+    _, last = log_streams.read_stream(reader, check_stream(stream))
     return last
 
 
-def epoch(reader: Reader, stream: Any) -> int:
+def epoch(reader: _store.Reader, stream: Any) -> int:
     """Return the number of a stream's current epoch."""
-    return read_epoch(reader, check_stream(stream)).number
+    return log_streams.read_epoch(reader, check_stream(stream)).number
 
 
-def floor(reader: Reader, stream: Any) -> Cursor:
+def floor(reader: _store.Reader, stream: Any) -> Cursor:
     """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
     if stream is not None:
         stream = check_stream(stream)
-    return Cursor(read_floor(reader, stream))
+    return Cursor(log_streams.read_floor(reader, stream))
 
 
-def check_readable(reader: Reader, stream: str | None, cursor: Any) -> int:
+def check_readable(reader: _store.Reader, stream: str | None, cursor: Any) -> int:
     """Check that the operations after a cursor can be read, and return the head."""
-    return check_cursor(reader, stream, check_int(cursor, "cursor"))
+    return log_streams.check_cursor(reader, stream, check_int(cursor, "cursor"))
 
 
-def check_position(reader: Reader, cursor: Any) -> int:
+def check_position(reader: _store.Reader, cursor: Any) -> int:
     """Check that a cursor is within the log, and return the head."""
-    return check_in_log(reader, check_int(cursor, "cursor"))
+    return log_streams.check_in_log(reader, check_int(cursor, "cursor"))
 
 
-def operation_pages(reader: Reader, schema: Schema, stream: Any, after: Any, limit: Any) -> Iterator[list[Committed]]:
+def operation_pages(
+    reader: _store.Reader, schema: Schema, stream: Any, after: Any, limit: Any
+) -> Iterator[list[Committed]]:
     """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
     stream = None if stream is None else check_stream(stream)
     return _operation_pages(reader, schema, stream, check_int(after, "cursor"), check_limit(limit))
 
 
 def _operation_pages(
-    reader: Reader, schema: Schema, stream: str | None, after: int, left: float
+    reader: _store.Reader, schema: Schema, stream: str | None, after: int, left: float
 ) -> Iterator[list[Committed]]:
-    start = 0 if stream is None else read_epoch(reader, stream).start
+    start = 0 if stream is None else log_streams.read_epoch(reader, stream).start
     is_last = False
     while left and not is_last:
         try:
-            page = reader.read_operations(stream, max(after, start), int(min(left, PAGE_RECORDS)))
+            page = reader.read_operations(stream, max(after, start), int(min(left, _store.PAGE_RECORDS)))
         except CorruptRecordError as error:
-            if not (error.stream and error.position) or error.position > read_epoch(reader, error.stream).start:
+            if (
+                not (error.stream and error.position)
+                or error.position > log_streams.read_epoch(reader, error.stream).start
+            ):
                 raise
             after = error.position  # it belongs to an earlier epoch
             continue
@@ -149,17 +137,20 @@ def _operation_pages(
             raise failure
 
 
-def _read_epochs(reader: Reader, operations: list[Committed]) -> dict[str, Epoch]:
+def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str, log_streams.Epoch]:
     """Return the current epoch of each operation's stream, by stream name, or `{}` if any epoch row is corrupt."""
     names = set(map(attrgetter("stream"), operations))
     try:
-        rows = reader.get([EPOCHS + name.encode() for name in names])
+        rows = reader.get([_store.EPOCHS + name.encode() for name in names])
     except CorruptRecordError:
         return {}
-    return {name: epoch_of(row) if row else FIRST_EPOCH for name, row in zip(names, rows, strict=True)}
+    return {
+        name: log_streams.epoch_of(row) if row else log_streams.FIRST_EPOCH
+        for name, row in zip(names, rows, strict=True)
+    }
 
 
-def _are_current(reader: Reader, operations: list[Committed]) -> bool:
+def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
     """Return whether no operation of a page is affected by a reset or a compaction."""
     epochs = _read_epochs(reader, operations)
     if not epochs or any(map(attrgetter("repeated"), operations)):
@@ -171,7 +162,7 @@ def _are_current(reader: Reader, operations: list[Committed]) -> bool:
 
 
 def _decode_each(
-    reader: Reader, schema: Schema, operations: list[bytes], stream: str | None, after: int
+    reader: _store.Reader, schema: Schema, operations: list[bytes], stream: str | None, after: int
 ) -> tuple[list[Committed], Exception | None]:
     """Decode operations one by one, skipping old epochs. Return `(decoded, the error that ended decoding or None)`."""
     envelopes = list(map(decode_envelope, operations))
@@ -179,11 +170,11 @@ def _decode_each(
     found: list[Committed] = []
     try:
         for envelope in envelopes:
-            current = epochs.get(envelope.stream) or read_epoch(reader, envelope.stream)
+            current = epochs.get(envelope.stream) or log_streams.read_epoch(reader, envelope.stream)
             if envelope.epoch < current.number:
                 continue
             if envelope.position <= current.last_dropped:
-                raise CompactedCursorError(after, read_floor(reader, stream), stream)
+                raise CompactedCursorError(after, log_streams.read_floor(reader, stream), stream)
             if envelope.repeated:
                 if is_erased(reader.read_log(envelope.position - 1, 1)[0].record):
                     continue
@@ -194,7 +185,9 @@ def _decode_each(
     return found, None
 
 
-def envelopes(reader: Reader, stream: str, after: int, page_size: int = PAGE_RECORDS) -> Iterator[Committed]:
+def envelopes(
+    reader: _store.Reader, stream: str, after: int, page_size: int = _store.PAGE_RECORDS
+) -> Iterator[Committed]:
     """Yield a stream's operations of all epochs after a position, without decoding their payloads."""
     is_last = False
     while not is_last:

@@ -6,9 +6,10 @@ from functools import partial
 from operator import methodcaller
 from typing import Any, Final
 
+from journal import _store
+from journal._core import requests
 from journal._core.effects import reading as effect_reading
 from journal._core.jobs import reading as job_reading
-from journal._core.requests import Callback, CallbackError, Context, Log, Read, Steps
 from journal._core.validation import check_function, check_time
 from journal._records import (
     ACCEPTED,
@@ -17,37 +18,28 @@ from journal._records import (
     PrunedRecord,
     StepRecord,
 )
-from journal._store import (
-    EFFECTS,
-    PAGE_RECORDS,
-    STEPS,
-    Decision,
-    Reader,
-    Row,
-    SpaceClass,
-    Write,
-    digest,
-    index_keys,
-    prefix_end,
-)
 from journal.errors import CorruptRecordError, JournalFullError
 
-_Prunable = Row[EffectEntry] | Row[StepRecord]
+_Prunable = _store.Row[EffectEntry] | _store.Row[StepRecord]
 
 PRUNE_KEYS_MAX: Final = 128
 PRUNE_EVENTS_MAX: Final = 1_024
 
 
-def prune_effects(ctx: Context, settled_before: Any, keep: Any) -> Steps[int]:
+def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requests.Steps[int]:
     """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
     check_time(settled_before, "settled_before")
     if keep is not None:
         check_function(keep, "keep", ("record",), ctx.is_async)
-    yield Write(space_class=SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
+    yield _store.Write(space_class=_store.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
     count = 0
-    for table in (EFFECTS, STEPS):
+    for table in (_store.EFFECTS, _store.STEPS):
         start = table
-        while rows := (yield Read(methodcaller("scan", start, prefix_end(table), PAGE_RECORDS), is_long=True)):
+        while rows := (
+            yield requests.Read(
+                methodcaller("scan", start, _store.prefix_end(table), _store.PAGE_RECORDS), is_long=True
+            )
+        ):
             start = rows[-1].key + b"\x00"
             old = []
             for row in rows:
@@ -55,11 +47,11 @@ def prune_effects(ctx: Context, settled_before: Any, keep: Any) -> Steps[int]:
                     old.append(row)  # noqa: PERF401 - a comprehension cannot yield
             count += yield from _prune(old, ctx.now())
     if count:
-        yield Log("info", "effects_pruned", {"count": count, "settled_before": settled_before})
+        yield requests.Log("info", "effects_pruned", {"count": count, "settled_before": settled_before})
     return count
 
 
-def _may_prune(row: _Prunable, keep: Any) -> Steps[bool]:
+def _may_prune(row: _Prunable, keep: Any) -> requests.Steps[bool]:
     if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
         return True
     if row.record.phase is not ACCEPTED:
@@ -69,21 +61,21 @@ def _may_prune(row: _Prunable, keep: Any) -> Steps[bool]:
     except CorruptRecordError:
         return False
     try:
-        return keep is None or not (yield Callback(keep, (record,)))
+        return keep is None or not (yield requests.Callback(keep, (record,)))
     except Exception as error:
-        raise CallbackError(error) from error
+        raise requests.CallbackError(error) from error
 
 
-def _prune(states: list[_Prunable], at: int) -> Steps[int]:
+def _prune(states: list[_Prunable], at: int) -> requests.Steps[int]:
     """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
 
     Return the number of results that were removed.
     """
     count, size = 0, PRUNE_KEYS_MAX
     while states:
-        space_class = SpaceClass.CLEANUP if size == 1 else SpaceClass.NEW_WORK
+        space_class = _store.SpaceClass.CLEANUP if size == 1 else _store.SpaceClass.NEW_WORK
         try:
-            write = (yield Decision(partial(_decide_prune, states[:size], at, space_class))).write
+            write = (yield _store.Decision(partial(_decide_prune, states[:size], at, space_class))).write
         except JournalFullError:
             if size == 1:
                 raise
@@ -94,7 +86,9 @@ def _prune(states: list[_Prunable], at: int) -> Steps[int]:
     return count
 
 
-def _decide_prune(states: list[_Prunable], at: int, space_class: SpaceClass, reader: Reader, _: object) -> Write:
+def _decide_prune(
+    states: list[_Prunable], at: int, space_class: _store.SpaceClass, reader: _store.Reader, _: object
+) -> _store.Write:
     """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
 
     A state is skipped if it has changed, is corrupt, or is needed by an unfinished job.
@@ -116,13 +110,13 @@ def _decide_prune(states: list[_Prunable], at: int, space_class: SpaceClass, rea
                 events = list(effect_reading.read_events(reader, state))
         except CorruptRecordError:
             continue
-        if state.key.startswith(EFFECTS):
+        if state.key.startswith(_store.EFFECTS):
             late = [event for event in late_events if event.record.key == state.record.key]
             events += late
             rows += [(event.key, None) for event in late]
         rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
         if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
             guarantee = getattr(state.record, "guarantee", None)
-            rewrites[state.position] = PrunedRecord(state.position, at, digest(state.key), guarantee)
-        rows += [(key, None) for key in index_keys(state.record)]
-    return Write({}, (), rows, space_class, sorted(rewrites.items()), examined)
+            rewrites[state.position] = PrunedRecord(state.position, at, _store.digest(state.key), guarantee)
+        rows += [(key, None) for key in _store.index_keys(state.record)]
+    return _store.Write({}, (), rows, space_class, sorted(rewrites.items()), examined)

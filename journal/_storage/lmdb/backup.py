@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import PurePath
 from typing import BinaryIO, Final
 
-from journal import _platform
+from journal import _platform, _store
 from journal._records import MoveRow, RestoredRow
 from journal._storage.lmdb import files, pages, verify
 from journal._storage.lmdb.environment import open_private
@@ -22,7 +22,6 @@ from journal._storage.lmdb.format import OWNERS, decode_header
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.vacuum import put_row
 from journal._storage.transfer import MOVE_KEY, check_complete
-from journal._store import PAGE_BYTES_MAX, RESTORED_KEY, decode_row, encode, pack_u64, scan_all
 from journal.errors import CorruptRecordError, JournalBusyError
 
 _COPY_ATTEMPTS: Final = 3
@@ -83,18 +82,22 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
         decode_header(source, copy.run(Snapshot.header))
         verify.require_valid(copy.run)
         for row in filter(None, copy.run(Snapshot.get, [MOVE_KEY])):
-            check_complete(source, decode_row(row, MoveRow))
+            check_complete(source, _store.decode_row(row, MoveRow))
         head = copy.run(_mark_restored, at, write=True)
     _platform.flush(path)
     return head
 
 
 def _mark_restored(snapshot: Snapshot, at: int) -> int:
-    for row in scan_all(snapshot, OWNERS):
+    for row in _store.scan_all(snapshot, OWNERS):
         snapshot.txn.delete(row.key)  # the owners of the original never write to the copy
     snapshot.txn.delete(MOVE_KEY)
     head = snapshot.head()
-    put_row(snapshot, RESTORED_KEY, pack_u64(head) + encode(RestoredRow(os.urandom(16).hex(), head, at)))
+    put_row(
+        snapshot,
+        _store.RESTORED_KEY,
+        _store.pack_u64(head) + _store.encode(RestoredRow(os.urandom(16).hex(), head, at)),
+    )
     return head
 
 
@@ -104,7 +107,7 @@ def _copy_idle_file(path: str, file: BinaryIO) -> None:
         before = files.identity_of(path), files.read_metas(path)
         with open(path, "rb") as source, open(file.fileno(), "wb", closefd=False) as copy:
             copy.seek(0)
-            copy.writelines(iter(partial(source.read, PAGE_BYTES_MAX), b""))
+            copy.writelines(iter(partial(source.read, _store.PAGE_BYTES_MAX), b""))
             copy.truncate()
         if (files.identity_of(path), files.read_metas(path)) == before:
             return

@@ -10,18 +10,16 @@ from typing import Any, BinaryIO
 
 import lmdb
 
-from journal import _platform
+from journal import _platform, _store
 from journal._limits import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
-from journal._storage.lmdb import backup, files, locks, pages, vacuum, verify
+from journal._storage.lmdb import backup, files, format as lmdb_format, locks, pages, vacuum, verify
 from journal._storage.lmdb.environment import Environment, open_private
-from journal._storage.lmdb.format import LOG_END, OWNERS, decode_header, encode_body, log_key, with_checksum
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._storage.transfer import MOVE_KEY
 from journal._storage.verify import LogItem
-from journal._store import Row, decode_row, encode, pack_u64, prefix_end, scan_all
 from journal.errors import JournalBusyError
 from journal.values import Finding
 
@@ -93,7 +91,7 @@ class _MovingStore(LmdbStore):
 
     def inspect(self) -> tuple[Header, MoveRow | None]:
         (row,) = self.get([MOVE_KEY])
-        return decode_header(self.location, self._header), decode_row(row, MoveRow) if row else None
+        return lmdb_format.decode_header(self.location, self._header), _store.decode_row(row, MoveRow) if row else None
 
     def log_pages(self) -> Iterator[list[LogItem]]:
         return verify.log_items(self._read)
@@ -109,7 +107,7 @@ class _MovingStore(LmdbStore):
     def exclude_others(self) -> _Target:
         """Keep other processes from opening the journal until it is closed."""
         locks.claim_handle_lock(self.location, self._environment.descriptors[files.OWNERS_FILE])
-        for row in scan_all(self, OWNERS):
+        for row in _store.scan_all(self, lmdb_format.OWNERS):
             if status := self.owner_status(int.from_bytes(row.key[1:])):  # A closed handle may still run an effect.
                 raise JournalBusyError(self.location, status.pid, "an effect is being run", "stop it, then retry")
         return _Target(self._environment)
@@ -124,17 +122,19 @@ class _Target:
 
     def clear_rows(self) -> None:
         for table in transfer.TABLES:
-            for rows in verify.row_pages(self._environment.run, table, prefix_end(table)):
+            for rows in verify.row_pages(self._environment.run, table, _store.prefix_end(table)):
                 self._write(
                     lambda snapshot, keys: [*map(snapshot.txn.delete, keys)], dict(rows).keys() - transfer.LOCAL_KEYS
                 )
 
-    def put_rows(self, rows: list[Row]) -> None:
-        items = [(row.key, with_checksum(row.key, pack_u64(row.position) + row.value)) for row in rows]
+    def put_rows(self, rows: list[_store.Row]) -> None:
+        items = [
+            (row.key, lmdb_format.with_checksum(row.key, _store.pack_u64(row.position) + row.value)) for row in rows
+        ]
         self._write(lambda snapshot: snapshot.txn.cursor().putmulti(items))
 
     def put_mark(self, mark: MoveRow) -> None:
-        self.put_rows([Row(MOVE_KEY, 0, value=encode(mark))])
+        self.put_rows([_store.Row(MOVE_KEY, 0, value=_store.encode(mark))])
         if _platform.COMMIT_NEEDS_FLUSH:
             self._environment.run(lambda _: self._environment.lmdb.sync(True))
 
@@ -149,14 +149,16 @@ class _Target:
 
 def _put_log(snapshot: Snapshot, after: int, page: list[LogItem]) -> None:
     old: dict[bytes, bytes] = {}
-    start, end = log_key(after + 1), log_key(page[-1][0] + 1) if page else LOG_END
+    start, end = lmdb_format.log_key(after + 1), lmdb_format.log_key(page[-1][0] + 1) if page else lmdb_format.LOG_END
     for rows in verify.row_pages(lambda function, *arguments: function(snapshot, *arguments), start, end):
         old.update(rows)
     for position, record, body, link in page:
-        key, is_operation = log_key(position), isinstance(record, OperationRecord)
+        key, is_operation = lmdb_format.log_key(position), isinstance(record, OperationRecord)
         if is_operation and key not in old:
             vacuum.extend_range(snapshot, record.stream, position)
-        value = with_checksum(key, (encode_body(position, record) if is_operation else body) + link)
+        value = lmdb_format.with_checksum(
+            key, (lmdb_format.encode_body(position, record) if is_operation else body) + link
+        )
         if old.pop(key, None) != value:
             snapshot.txn.put(key, value)
     for key in old:

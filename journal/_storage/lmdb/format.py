@@ -13,16 +13,16 @@ from zlib import crc32
 
 import msgspec
 
+from journal import _store
 from journal._records import FORMAT_VERSION, Header, LogRecord, OperationRecord
-from journal._store import DATA_TABLES, DIGEST_BYTES, INDEX_TABLES, META, encode, operation_json, pack_u64
 from journal.errors import UnsupportedFormatError
 
 OWNERS: Final = b"\x1f"  # owner ID -> OwnerRow
 RANGES: Final = b"\x4f"  # stream + last position of consecutive operations -> their first position
 LOG: Final = b"\xff"  # position -> record. It sorts last, so that LMDB appends and fills its pages.
-TABLES: Final = DATA_TABLES | INDEX_TABLES | {OWNERS: "owners", RANGES: "ranges", LOG: "log"}
+TABLES: Final = _store.DATA_TABLES | _store.INDEX_TABLES | {OWNERS: "owners", RANGES: "ranges", LOG: "log"}
 
-HEADER_KEY: Final = META + b"journal"
+HEADER_KEY: Final = _store.META + b"journal"
 LOG_BASE: Final = 0xFF << 56
 """A log key is this plus the position, as 8 big-endian bytes. Position 0 holds the initial digest of the hash chain."""
 POSITION_MAX: Final = (1 << 56) - 1
@@ -34,10 +34,10 @@ OPERATION_MARK: Final = ord("[")
 
 # The parts of a value.
 CONTENT: Final = slice(8, -4)
-BODY: Final = slice(-4 - DIGEST_BYTES)
-LINK: Final = slice(-4 - DIGEST_BYTES, -4)
-OPERATION: Final = slice(-4 - 2 * DIGEST_BYTES)
-PAYLOAD_HASH: Final = slice(-4 - 2 * DIGEST_BYTES, -4 - DIGEST_BYTES)
+BODY: Final = slice(-4 - _store.DIGEST_BYTES)
+LINK: Final = slice(-4 - _store.DIGEST_BYTES, -4)
+OPERATION: Final = slice(-4 - 2 * _store.DIGEST_BYTES)
+PAYLOAD_HASH: Final = slice(-4 - 2 * _store.DIGEST_BYTES, -4 - _store.DIGEST_BYTES)
 
 DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError)
 
@@ -66,7 +66,7 @@ _decode_operation: Final = msgspec.json.Decoder(_Operation).decode
 
 def log_key(position: int) -> bytes:
     """Return the key of a log record."""
-    return pack_u64(LOG_BASE + min(position, POSITION_MAX))
+    return _store.pack_u64(LOG_BASE + min(position, POSITION_MAX))
 
 
 def log_keys(first: int, count: int) -> Iterable[bytes]:
@@ -99,8 +99,12 @@ def original_key(key: bytes, value: bytes) -> bytes | None:
 def encode_body(position: int, record: LogRecord) -> bytes:
     """Return the part of a committed record's value that precedes its digest."""
     if not isinstance(record, OperationRecord):
-        return encode(record)
-    return b"%b,%b]%b" % (operation_json(position, record)[:-1], encode_json(record.fingerprint), record.payload_hash)
+        return _store.encode(record)
+    return b"%b,%b]%b" % (
+        _store.operation_json(position, record)[:-1],
+        encode_json(record.fingerprint),
+        record.payload_hash,
+    )
 
 
 def decode_records(values: Iterable[bytes | str]) -> list[Any]:

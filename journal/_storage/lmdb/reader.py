@@ -13,49 +13,15 @@ from zlib import crc32
 
 import msgspec
 
+from journal import _store
 from journal._records import LogRecord, PrunedRecord
-from journal._storage.lmdb.format import (
-    BAD_CHECKSUM,
-    BODY,
-    CONTENT,
-    DECODE_ERRORS,
-    HEADER_KEY,
-    LINK,
-    LOG,
-    LOG_BASE,
-    LOG_END,
-    OPERATION,
-    OPERATION_MARK,
-    POSITION_MAX,
-    TABLES,
-    VALID,
-    decode_body,
-    decode_records,
-    from_bytes,
-    is_valid,
-    log_key,
-    log_keys,
-    original_key,
-    range_prefix,
-)
-from journal._store import (
-    INDEX_TABLES,
-    MISSING,
-    PAGE_BYTES_MAX,
-    STREAMS,
-    OperationPage,
-    Row,
-    index_keys,
-    pack_u64,
-    prefix_end,
-    scan_all,
-)
+from journal._storage.lmdb import format as lmdb_format
 from journal.errors import CorruptRecordError
 
 SCAN_ROWS: Final = 4_096
 """Rows that one transaction examines in a long scan. An old snapshot keeps freed pages from being reused."""
 
-_RECORD_TABLES: Final = frozenset(table[0] for table in INDEX_TABLES if table != STREAMS)
+_RECORD_TABLES: Final = frozenset(table[0] for table in _store.INDEX_TABLES if table != _store.STREAMS)
 
 Item = tuple[bytes, bytes]
 
@@ -69,7 +35,11 @@ class Snapshot(msgspec.Struct):
     def header(self) -> bytes | None:
         """Return the header's value. It is normally the first row, which a corrupt key nearby cannot hide."""
         cursor = self.txn.cursor()
-        return cursor.value() if (cursor.first() and cursor.key() == HEADER_KEY) or cursor.set_key(HEADER_KEY) else None
+        return (
+            cursor.value()
+            if (cursor.first() and cursor.key() == lmdb_format.HEADER_KEY) or cursor.set_key(lmdb_format.HEADER_KEY)
+            else None
+        )
 
     def head(self) -> int:
         """Return the last position of the log."""
@@ -80,37 +50,43 @@ class Snapshot(msgspec.Struct):
         cursor = self.txn.cursor()
         head = -1
         for corrupt, (key, value) in enumerate(cursor.iterprev()):
-            if crc32(value, crc32(key)) == VALID:
-                head = corrupt + (from_bytes(key) - LOG_BASE if key >= LOG else -1)
+            if crc32(value, crc32(key)) == lmdb_format.VALID:
+                head = corrupt + (lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE if key >= lmdb_format.LOG else -1)
                 if head >= 0 and not corrupt:
-                    return head, value[LINK]
+                    return head, value[lmdb_format.LINK]
                 break
         cursor.last()
         key, value = cursor.item()
-        if head < 0 or (key != log_key(head) and not is_valid(log_key(head), value)):
+        if head < 0 or (
+            key != lmdb_format.log_key(head) and not lmdb_format.is_valid(lmdb_format.log_key(head), value)
+        ):
             raise CorruptRecordError(None, "the end of the log cannot be found")
-        if key != log_key(head):
-            self._move(cursor, log_key(head))
-        return head, value[LINK]
+        if key != lmdb_format.log_key(head):
+            self._move(cursor, lmdb_format.log_key(head))
+        return head, value[lmdb_format.LINK]
 
-    def peek(self, key: bytes) -> Row | None:
+    def peek(self, key: bytes) -> _store.Row | None:
         """Return an index row, or `None` if it is absent or corrupt. Use `get` to distinguish the two."""
         value = self.txn.get(key)
-        if value is None or crc32(key + value) != VALID:
+        if value is None or crc32(key + value) != lmdb_format.VALID:
             return None
-        place = LOG + value[1:8]
+        place = lmdb_format.LOG + value[1:8]
         data = self.txn.get(place, b"")
-        if crc32(place + data) == VALID and data[0] != OPERATION_MARK and key[0] in _RECORD_TABLES:
+        if (
+            crc32(place + data) == lmdb_format.VALID
+            and data[0] != lmdb_format.OPERATION_MARK
+            and key[0] in _RECORD_TABLES
+        ):
             try:
-                record = decode_body(data[BODY])
-            except DECODE_ERRORS:
+                record = lmdb_format.decode_body(data[lmdb_format.BODY])
+            except lmdb_format.DECODE_ERRORS:
                 return None
             if getattr(record, "key", None) == key[1:]:
-                return Row(key, from_bytes(value[:8]), record)
+                return _store.Row(key, lmdb_format.from_bytes(value[:8]), record)
         (row,) = self.load([(key, value)])
         return None if row.problem else row
 
-    def get(self, keys: Sequence[bytes]) -> list[Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
         """Return the row for each key."""
         rows = {}
         for row in self.load(self.search(keys).items()):
@@ -119,41 +95,41 @@ class Snapshot(msgspec.Struct):
             rows[row.key] = row
         return list(map(rows.get, keys))
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
         """Return the first rows in a range."""
-        return self.load(self.rows(start, end, limit), PAGE_BYTES_MAX)
+        return self.load(self.rows(start, end, limit), _store.PAGE_BYTES_MAX)
 
-    def read_log(self, after: int, limit: int) -> list[Row]:
+    def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
         page = self.log(after, limit)
         return [
-            Row(b"", position, problem=record) if isinstance(record, str) else Row(b"", position, record)
-            for position, record in zip(page, decode_records(page.values()), strict=True)
+            _store.Row(b"", position, problem=record) if isinstance(record, str) else _store.Row(b"", position, record)
+            for position, record in zip(page, lmdb_format.decode_records(page.values()), strict=True)
         ]
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         """Return the next operations of one stream, or of all streams."""
-        if after >= POSITION_MAX - SCAN_ROWS:
-            return OperationPage([], after, True)
+        if after >= lmdb_format.POSITION_MAX - SCAN_ROWS:
+            return _store.OperationPage([], after, True)
         return self._read_all(after, limit) if stream is None else self._read_stream(stream, after, limit)
 
     def last_operation(self, stream: str, through: int) -> int:
         """Return the position of the stream's last operation at or before `through`, or 0."""
-        prefix = range_prefix(stream)
-        start = prefix + pack_u64(min(through, POSITION_MAX))
-        for _, value in self.rows(start, prefix_end(prefix), 1):
+        prefix = lmdb_format.range_prefix(stream)
+        start = prefix + _store.pack_u64(min(through, lmdb_format.POSITION_MAX))
+        for _, value in self.rows(start, _store.prefix_end(prefix), 1):
             if not value:
                 raise _corrupt_row(prefix, stream)
-            if from_bytes(value[:8]) <= through:
+            if lmdb_format.from_bytes(value[:8]) <= through:
                 return through
         cursor = self.txn.cursor()
         self._seek_before(cursor, start)
         last = 0
         for key, value in cursor.iternext():
-            if is_valid(key, value):
+            if lmdb_format.is_valid(key, value):
                 if key >= start:
                     break
-                last = from_bytes(key[-8:]) if key.startswith(prefix) else 0
+                last = lmdb_format.from_bytes(key[-8:]) if key.startswith(prefix) else 0
         return last
 
     def search(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
@@ -165,13 +141,13 @@ class Snapshot(msgspec.Struct):
                 continue
             cursor.set_range(key)
             gap_end, value = cursor.item()
-            if crc32(gap_end + value) == VALID:
+            if crc32(gap_end + value) == lmdb_format.VALID:
                 if gap_end == key:
                     found[key] = value
                     continue
                 cursor.prev()
                 before, value = cursor.item()
-                if before < key < gap_end and crc32(before + value) == VALID:
+                if before < key < gap_end and crc32(before + value) == lmdb_format.VALID:
                     continue
             gap_end = b""
             for _, value in self.rows(key, key + b"\x00", 1):
@@ -180,28 +156,32 @@ class Snapshot(msgspec.Struct):
                 found[key] = value
         return found
 
-    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[Row]:
+    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[_store.Row]:
         """Convert checked rows to `Row` objects and fetch their records. Stop after `bytes_max` bytes of records."""
-        rows: list[Row] = []
+        rows: list[_store.Row] = []
         get = self.txn.get
         for key, value in items:
-            position = from_bytes(value[:8])
+            position = lmdb_format.from_bytes(value[:8])
             if not value or key[0] not in _RECORD_TABLES:
-                rows.append(Row(key, position, None, value[CONTENT], None if value else BAD_CHECKSUM))
+                rows.append(
+                    _store.Row(
+                        key, position, None, value[lmdb_format.CONTENT], None if value else lmdb_format.BAD_CHECKSUM
+                    )
+                )
                 continue
-            place = LOG + value[1:8]
+            place = lmdb_format.LOG + value[1:8]
             data, record = get(place, b""), None
-            if crc32(place + data) != VALID:
+            if crc32(place + data) != lmdb_format.VALID:
                 data = self.log_value(position)
-            elif data[0] != OPERATION_MARK:
+            elif data[0] != lmdb_format.OPERATION_MARK:
                 try:  # noqa: SIM105 - `suppress` costs two calls per row
-                    record = decode_body(data[BODY])
-                except DECODE_ERRORS:
+                    record = lmdb_format.decode_body(data[lmdb_format.BODY])
+                except lmdb_format.DECODE_ERRORS:
                     pass
             if getattr(record, "key", None) == key[1:]:
-                rows.append(Row(key, position, record))
+                rows.append(_store.Row(key, position, record))
             else:
-                rows.append(_checked_row(key, position, record or decode_records([data])[0]))
+                rows.append(_checked_row(key, position, record or lmdb_format.decode_records([data])[0]))
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
@@ -209,7 +189,7 @@ class Snapshot(msgspec.Struct):
 
     def log_value(self, position: int) -> bytes | str:
         """Return the value of a log record, or the reason why it is unreadable."""
-        return self.log(position - 1, 1).get(position, MISSING)
+        return self.log(position - 1, 1).get(position, _store.MISSING)
 
     def log(self, after: int, limit: int) -> dict[int, bytes | str]:
         """Return up to `limit` log values after `after`, by position. An unreadable value is replaced by the reason.
@@ -217,21 +197,21 @@ class Snapshot(msgspec.Struct):
         A corrupt row's key cannot be trusted, so unreadable positions are inferred from the gaps between valid records.
         """
         page: dict[int, bytes | str] = {}
-        problem = MISSING
-        for key, value in self.rows(log_key(after + 1), LOG_END, limit):
+        problem = _store.MISSING
+        for key, value in self.rows(lmdb_format.log_key(after + 1), lmdb_format.LOG_END, limit):
             if not value:
-                problem = BAD_CHECKSUM
+                problem = lmdb_format.BAD_CHECKSUM
                 continue
-            position = from_bytes(key) - LOG_BASE
+            position = lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE
             if position != after + 1:
-                (record,) = decode_records([value])
+                (record,) = lmdb_format.decode_records([value])
                 first = record.first if isinstance(record, PrunedRecord) else position
                 page.update(dict.fromkeys(range(after + 1, first)[: limit - len(page)], problem))
             if len(page) >= limit:
                 return page
             page[position] = value
-            after, problem = position, MISSING
-        if problem is BAD_CHECKSUM:
+            after, problem = position, _store.MISSING
+        if problem is lmdb_format.BAD_CHECKSUM:
             page.update(dict.fromkeys(range(after + 1, self.head() + 1)[: limit - len(page)], problem))
         return page
 
@@ -247,11 +227,11 @@ class Snapshot(msgspec.Struct):
         is_misled = self._seek_before(cursor, start)
         page: list[Item] = []
         corrupt: list[Item] = []
-        before, following, size = b"", LOG_END, 0
+        before, following, size = b"", lmdb_format.LOG_END, 0
         for item in cursor.iternext():
             key, value = item
-            if crc32(value, crc32(key)) != VALID:
-                if self._move(cursor, original_key(key, value)):
+            if crc32(value, crc32(key)) != lmdb_format.VALID:
+                if self._move(cursor, lmdb_format.original_key(key, value)):
                     return self.rows(start, end, limit)
                 corrupt.append(item)
                 continue
@@ -267,12 +247,12 @@ class Snapshot(msgspec.Struct):
             if key >= start:
                 page.append(item)
                 size += len(value)
-                if len(page) >= limit or size >= PAGE_BYTES_MAX:
+                if len(page) >= limit or size >= _store.PAGE_BYTES_MAX:
                     break
             elif before:
                 is_misled = True
             before = key
-        if is_misled and self.is_writing and start < LOG:
+        if is_misled and self.is_writing and start < lmdb_format.LOG:
             # LMDB would insert a row at the wrong place, where it could hide valid rows.
             raise _corrupt_row(start)
         if end == before + b"\x00":
@@ -285,11 +265,11 @@ class Snapshot(msgspec.Struct):
         has_row = cursor.prev() if cursor.set_range(start) else cursor.last()
         while has_row:
             key, value = cursor.item()
-            if crc32(value, crc32(key)) == VALID:
+            if crc32(value, crc32(key)) == lmdb_format.VALID:
                 if key < start:
                     return has_overshot
                 has_overshot = True
-            elif self._move(cursor, original_key(key, value)):
+            elif self._move(cursor, lmdb_format.original_key(key, value)):
                 return self._seek_before(cursor, start)
             has_row = cursor.prev()
         cursor.first()
@@ -307,21 +287,25 @@ class Snapshot(msgspec.Struct):
         self.txn.put(key, value, overwrite=False)
         return True
 
-    def _read_all(self, after: int, limit: int) -> OperationPage:
+    def _read_all(self, after: int, limit: int) -> _store.OperationPage:
         cursor = self.txn.cursor()
         operations: list[bytes] = []
-        last, size = log_key(after), 0
-        if cursor.set_range(log_key(after + 1)):
-            for key, value in zip(log_keys(after + 1, SCAN_ROWS), cursor.iternext(keys=False), strict=False):
-                if crc32(key + value) != VALID:
+        last, size = lmdb_format.log_key(after), 0
+        if cursor.set_range(lmdb_format.log_key(after + 1)):
+            for key, value in zip(
+                lmdb_format.log_keys(after + 1, SCAN_ROWS), cursor.iternext(keys=False), strict=False
+            ):
+                if crc32(key + value) != lmdb_format.VALID:
                     break  # the checked path below continues with this record
                 last = key
-                if value[0] == OPERATION_MARK:
-                    operations.append(value[OPERATION])
+                if value[0] == lmdb_format.OPERATION_MARK:
+                    operations.append(value[lmdb_format.OPERATION])
                     size += len(value)
-                    if size >= PAGE_BYTES_MAX or len(operations) >= limit:
-                        return OperationPage(operations, from_bytes(key) - LOG_BASE, not cursor.next())
-        through, head = from_bytes(last) - LOG_BASE, self.head()
+                    if size >= _store.PAGE_BYTES_MAX or len(operations) >= limit:
+                        return _store.OperationPage(
+                            operations, lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE, not cursor.next()
+                        )
+        through, head = lmdb_format.from_bytes(last) - lmdb_format.LOG_BASE, self.head()
         if through < head:
             for position, value in self.log(through, limit - len(operations)).items():
                 if isinstance(value, str):
@@ -329,57 +313,61 @@ class Snapshot(msgspec.Struct):
                         if operations:
                             break
                         raise CorruptRecordError(position, value, stream=stream)
-                elif value[0] == OPERATION_MARK:
-                    operations.append(value[OPERATION])
+                elif value[0] == lmdb_format.OPERATION_MARK:
+                    operations.append(value[lmdb_format.OPERATION])
                 through = position
-        return OperationPage(operations, through, through >= head)
+        return _store.OperationPage(operations, through, through >= head)
 
-    def _read_stream(self, stream: str, after: int, limit: int) -> OperationPage:
-        prefix, get = range_prefix(stream), self.txn.get
+    def _read_stream(self, stream: str, after: int, limit: int) -> _store.OperationPage:
+        prefix, get = lmdb_format.range_prefix(stream), self.txn.get
         operations: list[bytes] = []
         size = 0
         # A range can hold many operations, so only a few ranges are fetched at first.
-        while ranges := self.rows(prefix + pack_u64(after + 1), prefix_end(prefix), min(limit, 8 + len(operations))):
+        while ranges := self.rows(
+            prefix + _store.pack_u64(after + 1), _store.prefix_end(prefix), min(limit, 8 + len(operations))
+        ):
             for key, first in ranges:
-                positions = range(max(from_bytes(first[:8]), after + 1), from_bytes(key[-8:]) + 1)
-                if not first or not positions or positions.stop > POSITION_MAX:
+                positions = range(
+                    max(lmdb_format.from_bytes(first[:8]), after + 1), lmdb_format.from_bytes(key[-8:]) + 1
+                )
+                if not first or not positions or positions.stop > lmdb_format.POSITION_MAX:
                     if operations:
-                        return OperationPage(operations, after, False)
+                        return _store.OperationPage(operations, after, False)
                     raise _corrupt_row(prefix, stream)
                 for position in positions:
-                    if size >= PAGE_BYTES_MAX or len(operations) >= limit:
-                        return OperationPage(operations, after, False)
-                    place = pack_u64(LOG_BASE + position)
+                    if size >= _store.PAGE_BYTES_MAX or len(operations) >= limit:
+                        return _store.OperationPage(operations, after, False)
+                    place = _store.pack_u64(lmdb_format.LOG_BASE + position)
                     value = get(place, b"")
-                    if crc32(value, crc32(place)) != VALID:
+                    if crc32(value, crc32(place)) != lmdb_format.VALID:
                         value = self.log_value(position)
-                    if value[0] != OPERATION_MARK:
+                    if value[0] != lmdb_format.OPERATION_MARK:
                         if operations:
-                            return OperationPage(operations, after, False)
+                            return _store.OperationPage(operations, after, False)
                         problem = value if isinstance(value, str) else "it is not an operation"
                         raise CorruptRecordError(position, problem, stream=stream)
-                    operations.append(value[OPERATION])
+                    operations.append(value[lmdb_format.OPERATION])
                     size += len(value)
                     after = position
-        return OperationPage(operations, after, True)
+        return _store.OperationPage(operations, after, True)
 
     def _stream_at(self, position: int) -> str | None:
         """Return the stream that has an operation at a position, using only the indexes."""
-        for row in scan_all(self, STREAMS):
+        for row in _store.scan_all(self, _store.STREAMS):
             if row.problem is not None:
-                raise CorruptRecordError(position, BAD_CHECKSUM)
+                raise CorruptRecordError(position, lmdb_format.BAD_CHECKSUM)
             stream = row.key[1:].decode()
             if row.position >= position and self.last_operation(stream, position) == position:
                 return stream
         return None
 
 
-def _checked_row(key: bytes, position: int, record: LogRecord | str) -> Row:
+def _checked_row(key: bytes, position: int, record: LogRecord | str) -> _store.Row:
     if isinstance(record, str):
-        return Row(key, position, problem=record)
-    if key not in index_keys(record):
-        return Row(key, position, problem="it does not match the index row that points to it")
-    return Row(key, position, record)
+        return _store.Row(key, position, problem=record)
+    if key not in _store.index_keys(record):
+        return _store.Row(key, position, problem="it does not match the index row that points to it")
+    return _store.Row(key, position, record)
 
 
 def _may_belong(row: Item, start: bytes, end: bytes, before: bytes, following: bytes) -> bool:
@@ -388,10 +376,16 @@ def _may_belong(row: Item, start: bytes, end: bytes, before: bytes, following: b
     `before` and `following` are the nearest valid keys on either side of the row.
     """
     key, value = row
-    table = (original_key(key, value) or key)[:1]
-    is_plausible = table in TABLES and before[:1] <= table <= following[:1] and (table != LOG or len(key) == 8)
-    return not is_plausible or start[:1] <= table < end or is_valid(start, value)
+    table = (lmdb_format.original_key(key, value) or key)[:1]
+    is_plausible = (
+        table in lmdb_format.TABLES
+        and before[:1] <= table <= following[:1]
+        and (table != lmdb_format.LOG or len(key) == 8)
+    )
+    return not is_plausible or start[:1] <= table < end or lmdb_format.is_valid(start, value)
 
 
 def _corrupt_row(key: bytes, stream: str | None = None) -> CorruptRecordError:
-    return CorruptRecordError(None, f"a row of table {TABLES.get(key[:1])!r} has a wrong checksum", stream=stream)
+    return CorruptRecordError(
+        None, f"a row of table {lmdb_format.TABLES.get(key[:1])!r} has a wrong checksum", stream=stream
+    )

@@ -14,7 +14,7 @@ from typing import BinaryIO, Final, cast
 
 import lmdb
 
-from journal import _platform
+from journal import _platform, _store
 from journal._records import FORMAT_VERSION, Header, MoveRow, RestoredRow
 from journal._storage.lmdb import backup, files, fork, locks, owners, pages, vacuum, verify
 from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
@@ -23,20 +23,6 @@ from journal._storage.lmdb.reader import SCAN_ROWS, Item, Snapshot
 from journal._storage.lmdb.reserve import Reserve
 from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
-from journal._store import (
-    RESTORED_KEY,
-    Basis,
-    OperationPage,
-    OwnerStatus,
-    Pending,
-    Reader,
-    Row,
-    decode_row,
-    digest,
-    encode,
-    pack_u64,
-    prefix_end,
-)
 from journal.errors import CommitFailedError, CorruptRecordError, JournalClosedError, JournalFullError
 from journal.values import Finding
 
@@ -112,10 +98,10 @@ class LmdbStore:
             raise files.unsupported(directory, "a corrupt header") from error
         self.journal_id = decode_header(directory, self._header).journal_id
         try:
-            moved, row = self.get([MOVE_KEY, RESTORED_KEY])
+            moved, row = self.get([MOVE_KEY, _store.RESTORED_KEY])
             if moved and not self.allows_move:
-                check_usable(directory, decode_row(moved, MoveRow))
-            self.is_restored = row is not None and not decode_row(row, RestoredRow).confirmed_at
+                check_usable(directory, _store.decode_row(moved, MoveRow))
+            self.is_restored = row is not None and not _store.decode_row(row, RestoredRow).confirmed_at
         except CorruptRecordError:
             self.is_restored = True
         if not environment.readonly:
@@ -128,19 +114,19 @@ class LmdbStore:
         """Return the last position of the log."""
         return self._read(Snapshot.tail)[0]
 
-    def get(self, keys: Sequence[bytes]) -> list[Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
         """Return the row for each key."""
         return self._read(Snapshot.get, keys)
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
         """Return the first rows in a range."""
         return self._read(Snapshot.scan, start, end, limit)
 
-    def read_log(self, after: int, limit: int) -> list[Row]:
+    def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
         return self._read(Snapshot.read_log, after, limit)
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         """Return the next operations."""
         return self._read(Snapshot.read_operations, stream, after, limit)
 
@@ -148,21 +134,25 @@ class LmdbStore:
         """Return the position of the stream's last operation at or before `through`."""
         return self._read(Snapshot.last_operation, stream, through)
 
-    def unconfirmed(self, basis: Basis) -> Reader:
+    def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
         """Return this store, whose readers see only durable commits."""
         return self
 
-    def owner_status(self, owner: int) -> OwnerStatus | None:
+    def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         """Return the status of an owner, or `None` if it has ended."""
 
-        def status(snapshot: Snapshot) -> OwnerStatus | None:
+        def status(snapshot: Snapshot) -> _store.OwnerStatus | None:
             descriptor = self._environment.descriptors.get(files.OWNERS_FILE)
             if not owner or descriptor is None:
                 return None
             if owner == self.owner:
-                return OwnerStatus(self._process.pid)
+                return _store.OwnerStatus(self._process.pid)
             process = owners.read_process(snapshot, owner)
-            return OwnerStatus(process.pid if process else 0) if owners.is_alive(descriptor, owner, process) else None
+            return (
+                _store.OwnerStatus(process.pid if process else 0)
+                if owners.is_alive(descriptor, owner, process)
+                else None
+            )
 
         return self._read(status)
 
@@ -182,7 +172,7 @@ class LmdbStore:
 
     # Commits
 
-    def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
+    def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
         """Apply writes in order, and set their results once they are durable."""
         environment = self._environment
         with self._writing:
@@ -197,7 +187,7 @@ class LmdbStore:
                 self._lock.reset()
                 raise
 
-    def _commit(self, pendings: Sequence[Pending], *, may_reclaim: bool = True) -> None:
+    def _commit(self, pendings: Sequence[_store.Pending], *, may_reclaim: bool = True) -> None:
         batch = Batch(pendings)
         try:
             self._environment.run(self._apply, batch, write=True)
@@ -323,7 +313,7 @@ class LmdbStore:
 
     def count(self, prefix: bytes) -> int:
         """Return the number of rows with a prefix."""
-        count, start, end = 0, prefix, prefix_end(prefix)
+        count, start, end = 0, prefix, _store.prefix_end(prefix)
         while rows := self._read(Snapshot.rows, start, end, SCAN_ROWS):
             count, start = count + len(rows), rows[-1][0] + b"\x00"
         return count
@@ -401,9 +391,9 @@ class LmdbStore:
 
 def first_rows(header: Header, mark: MoveRow | None = None) -> list[Item]:
     """Return the sorted rows of an empty journal."""
-    contents = {HEADER_KEY: encode(header), log_key(0): digest(header.journal_id.encode())}
+    contents = {HEADER_KEY: _store.encode(header), log_key(0): _store.digest(header.journal_id.encode())}
     if mark is not None:
-        contents[MOVE_KEY] = pack_u64(0) + encode(mark)
+        contents[MOVE_KEY] = _store.pack_u64(0) + _store.encode(mark)
     return [(key, with_checksum(key, content)) for key, content in sorted(contents.items())]
 
 

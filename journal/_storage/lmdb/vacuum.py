@@ -11,31 +11,11 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from journal import _platform
+from journal import _platform, _store
 from journal._records import OperationRecord, ResetRecord, RestoredRow
-from journal._storage.lmdb import files, locks, verify
+from journal._storage.lmdb import files, format as lmdb_format, locks, verify
 from journal._storage.lmdb.environment import Environment, open_private
-from journal._storage.lmdb.format import (
-    BAD_CHECKSUM,
-    LOG_END,
-    OWNERS,
-    decode_records,
-    log_key,
-    range_prefix,
-    with_checksum,
-)
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._store import (
-    DATA_TABLES,
-    META,
-    RESTORED_KEY,
-    STREAMS,
-    encode,
-    index_keys,
-    pack_u64,
-    prefix_end,
-    superseded,
-)
 from journal.errors import CorruptRecordError
 
 _GROWTH_MAX: Final = 4
@@ -80,10 +60,10 @@ def append_rows(snapshot: Snapshot, rows: list[Item]) -> None:
 def copy_rows(old: Environment, new: Environment) -> None:
     """Copy all rows. LMDB's compacting copy would keep the unused space within each page."""
     missing = old.run(lambda snapshot: snapshot.txn.stat()["entries"])
-    for rows in verify.row_pages(old.run, META, LOG_END):
+    for rows in verify.row_pages(old.run, _store.META, lmdb_format.LOG_END):
         if not all(value for _, value in rows):
             verify.require_valid(old.run)  # raises with the position
-            raise CorruptRecordError(None, BAD_CHECKSUM)
+            raise CorruptRecordError(None, lmdb_format.BAD_CHECKSUM)
         new.run(append_rows, rows, write=True)
         missing -= len(rows)
     if missing:
@@ -92,42 +72,51 @@ def copy_rows(old: Environment, new: Environment) -> None:
 
 def rebuild_rows(old: Environment, new: Environment) -> None:
     """Copy the valid data rows and the log, and derive the index rows. Corrupt data rows are dropped."""
-    for table in sorted([*DATA_TABLES, OWNERS]):
-        for rows in verify.row_pages(old.run, table, prefix_end(table)):
+    for table in sorted([*_store.DATA_TABLES, lmdb_format.OWNERS]):
+        for rows in verify.row_pages(old.run, table, _store.prefix_end(table)):
             valid = [(key, value) for key, value in rows if value and verify.is_decodable(key, value)]
             new.run(append_rows, valid, write=True)
-            if table == META and len(valid) < len(rows):
+            if table == _store.META and len(valid) < len(rows):
                 # The corrupt row may have marked a restored journal, so assume that it did.
                 head = old.run(Snapshot.head)
-                new.run(put_row, RESTORED_KEY, pack_u64(head) + encode(RestoredRow("0" * 32, head, 0)), write=True)
-    new.run(put_row, log_key(0), new.run(verify.first_link), write=True)
+                new.run(
+                    put_row,
+                    _store.RESTORED_KEY,
+                    _store.pack_u64(head) + _store.encode(RestoredRow("0" * 32, head, 0)),
+                    write=True,
+                )
+    new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
 
 
 def put_row(snapshot: Snapshot, key: bytes, content: bytes) -> None:
     """Write one row with its checksum."""
-    snapshot.txn.put(key, with_checksum(key, content))
+    snapshot.txn.put(key, lmdb_format.with_checksum(key, content))
 
 
 def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
-    for (position, value), record in zip(page.items(), decode_records(page.values()), strict=True):
+    for (position, value), record in zip(page.items(), lmdb_format.decode_records(page.values()), strict=True):
         if isinstance(record, str):
             raise CorruptRecordError(position, record)
-        append_rows(snapshot, [(log_key(position), value)])
-        place = pack_u64(position)
-        for key in verify.keys_at(snapshot, superseded(position, record)):
+        append_rows(snapshot, [(lmdb_format.log_key(position), value)])
+        place = _store.pack_u64(position)
+        for key in verify.keys_at(snapshot, _store.superseded(position, record)):
             snapshot.txn.delete(key)
-        for key in index_keys(record):
+        for key in _store.index_keys(record):
             put_row(snapshot, key, place)
         if isinstance(record, OperationRecord | ResetRecord):
-            put_row(snapshot, STREAMS + record.stream.encode(), place + pack_u64(getattr(record, "sequence", 0)))
+            put_row(
+                snapshot,
+                _store.STREAMS + record.stream.encode(),
+                place + _store.pack_u64(getattr(record, "sequence", 0)),
+            )
         if isinstance(record, OperationRecord):
             extend_range(snapshot, record.stream, position)
 
 
 def extend_range(snapshot: Snapshot, stream: str, position: int) -> None:
     """Add a stream's next operation to `RANGES`."""
-    prefix, place = range_prefix(stream), pack_u64(position)
-    first = snapshot.txn.pop(prefix + pack_u64(position - 1)) or place
+    prefix, place = lmdb_format.range_prefix(stream), _store.pack_u64(position)
+    first = snapshot.txn.pop(prefix + _store.pack_u64(position - 1)) or place
     put_row(snapshot, prefix + place, first[:8])

@@ -8,45 +8,22 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._records import CursorRow, DeletionRow, LogRecord, OperationRecord, RestoredRow, SnapshotRow
-from journal._storage.lmdb.format import (
-    BAD_CHECKSUM,
-    BODY,
-    CONTENT,
-    DECODE_ERRORS,
-    LINK,
-    LOG,
-    RANGES,
-    TABLES,
-    decode_header,
-    decode_records,
-    from_bytes,
-    log_key,
-    range_prefix,
-)
+from journal import _records, _store
+from journal._storage.lmdb import format as lmdb_format
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.verify import PAGE_ROWS, WRONG_ROW, LogItem, Verifier
-from journal._store import (
-    CURSORS,
-    DATA_TABLES,
-    DELETIONS,
-    INDEX_TABLES,
-    MISSING,
-    RESTORED_KEY,
-    SNAPSHOTS,
-    Row,
-    digest,
-    index_keys,
-    pack_u64,
-    prefix_end,
-)
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
 Read = Callable[..., Any]
 """Calls `function(snapshot, *arguments)`, like `Environment.run`."""
 
-_ROW_TYPES: Final = {RESTORED_KEY: RestoredRow, CURSORS: CursorRow, SNAPSHOTS: SnapshotRow, DELETIONS: DeletionRow}
+_ROW_TYPES: Final = {
+    _store.RESTORED_KEY: _records.RestoredRow,
+    _store.CURSORS: _records.CursorRow,
+    _store.SNAPSHOTS: _records.SnapshotRow,
+    _store.DELETIONS: _records.DeletionRow,
+}
 
 
 def check_snapshot(snapshot: Snapshot) -> Iterator[Finding]:
@@ -61,7 +38,9 @@ def require_valid(read: Read) -> None:
 
 
 class _Verifier(Verifier):
-    unexplained = Finding(TABLES[RANGES], None, "the stream index has entries that the log does not have")
+    unexplained = Finding(
+        lmdb_format.TABLES[lmdb_format.RANGES], None, "the stream index has entries that the log does not have"
+    )
 
     def __init__(self, read: Read) -> None:
         super().__init__(read(first_link))
@@ -76,32 +55,44 @@ class _Verifier(Verifier):
     def contents(self, keys: list[bytes]) -> Any:
         return self._read(lambda snapshot: [snapshot.txn.get(key, b"")[:-4] for key in keys])
 
-    def index_rows(self, table: bytes) -> Iterator[Row]:
-        for rows in row_pages(self._read, table, prefix_end(table)):
+    def index_rows(self, table: bytes) -> Iterator[_store.Row]:
+        for rows in row_pages(self._read, table, _store.prefix_end(table)):
             for item in rows:
                 yield from self._read(Snapshot.load, [item])
 
     def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
-        self.balance += sum([hash(range_prefix(stream) + pack_u64(position)) for position, stream in _operations(page)])
+        self.balance += sum(
+            [
+                hash(lmdb_format.range_prefix(stream) + _store.pack_u64(position))
+                for position, stream in _operations(page)
+            ]
+        )
         return super().check_page(page)
 
     def check_rows(self) -> Iterator[Finding]:
-        for table, name in sorted(TABLES.items()):
-            for rows in row_pages(self._read, table, log_key(0) + b"\x00" if table == LOG else prefix_end(table)):
-                yield from [Finding(name, None, BAD_CHECKSUM) for _, value in rows if not value]
-                if table in INDEX_TABLES:
+        for table, name in sorted(lmdb_format.TABLES.items()):
+            for rows in row_pages(
+                self._read,
+                table,
+                lmdb_format.log_key(0) + b"\x00" if table == lmdb_format.LOG else _store.prefix_end(table),
+            ):
+                yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
+                if table in _store.INDEX_TABLES:
                     self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
-                elif table in DATA_TABLES:
+                elif table in _store.DATA_TABLES:
                     invalid = [key for key, value in rows if value and not is_decodable(key, value)]
                     yield from [Finding(name, None, "a row cannot be decoded") for _ in invalid]
-                elif table == RANGES:
+                elif table == lmdb_format.RANGES:
                     for key, value in rows:
-                        positions = range(from_bytes(value[:8]), min(from_bytes(key[-8:]), self.position + 1) + 1)
+                        positions = range(
+                            lmdb_format.from_bytes(value[:8]),
+                            min(lmdb_format.from_bytes(key[-8:]), self.position + 1) + 1,
+                        )
                         for position in positions if value else ():
-                            self.balance -= hash(key[:-8] + pack_u64(position))
-            if table != LOG:
-                end = min(other for other in TABLES if other > table)
-                for key, value in self._read(Snapshot.rows, prefix_end(table), end, 1):
+                            self.balance -= hash(key[:-8] + _store.pack_u64(position))
+            if table != lmdb_format.LOG:
+                end = min(other for other in lmdb_format.TABLES if other > table)
+                for key, value in self._read(Snapshot.rows, _store.prefix_end(table), end, 1):
                     if value:
                         yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
 
@@ -110,15 +101,15 @@ class _Verifier(Verifier):
         for page in self.log_pages():
             for position, stream in _operations(page):
                 if self._read(Snapshot.last_operation, stream, position) != position:
-                    yield Finding(TABLES[RANGES], position, WRONG_ROW)
+                    yield Finding(lmdb_format.TABLES[lmdb_format.RANGES], position, WRONG_ROW)
 
 
 def _operations(page: list[LogItem]) -> list[tuple[int, str]]:
-    return [(position, record.stream) for position, record, _, _ in page if type(record) is OperationRecord]
+    return [(position, record.stream) for position, record, _, _ in page if type(record) is _records.OperationRecord]
 
 
-def _record_at(snapshot: Snapshot, position: int) -> LogRecord | None:
-    (record,) = decode_records([snapshot.txn.get(log_key(position)) or MISSING])
+def _record_at(snapshot: Snapshot, position: int) -> _records.LogRecord | None:
+    (record,) = lmdb_format.decode_records([snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING])
     return None if isinstance(record, str) else record
 
 
@@ -126,8 +117,8 @@ def is_decodable(key: bytes, value: bytes) -> bool:
     """Return false if a data row's content does not match the type that its readers expect."""
     try:
         if kind := _ROW_TYPES.get(key) or _ROW_TYPES.get(key[:1]):
-            msgspec.msgpack.decode(value[CONTENT], type=kind)
-    except DECODE_ERRORS:
+            msgspec.msgpack.decode(value[lmdb_format.CONTENT], type=kind)
+    except lmdb_format.DECODE_ERRORS:
         return False
     return True
 
@@ -135,12 +126,12 @@ def is_decodable(key: bytes, value: bytes) -> bool:
 def keys_at(snapshot: Snapshot, position: int) -> tuple[bytes, ...]:
     """Return the index keys of the record at a position, or none if there is no readable record."""
     record = _record_at(snapshot, position) if position > 0 else None
-    return () if record is None else index_keys(record)
+    return () if record is None else _store.index_keys(record)
 
 
 def first_link(snapshot: Snapshot) -> bytes:
     """Return the digest that the hash chain starts with."""
-    return digest(decode_header("", snapshot.header()).journal_id.encode())
+    return _store.digest(lmdb_format.decode_header("", snapshot.header()).journal_id.encode())
 
 
 def log_pages(read: Read) -> Iterator[dict[int, Any]]:
@@ -155,8 +146,8 @@ def log_items(read: Read) -> Iterator[list[LogItem]]:
     """Yield the whole log, decoded."""
     for page in log_pages(read):
         values = page.values()
-        bodies, links = map(itemgetter(BODY), values), map(itemgetter(LINK), values)
-        yield list(zip(page, decode_records(values), bodies, links, strict=True))
+        bodies, links = map(itemgetter(lmdb_format.BODY), values), map(itemgetter(lmdb_format.LINK), values)
+        yield list(zip(page, lmdb_format.decode_records(values), bodies, links, strict=True))
 
 
 def row_pages(read: Read, start: bytes, end: bytes) -> Iterator[list[Item]]:

@@ -11,45 +11,17 @@ import lmdb
 import msgspec
 from msgspec import Raw
 
+from journal import _store
 from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
-from journal._storage.lmdb.format import (
-    CONTENT,
-    LINK,
-    LOG_BASE,
-    RANGES,
-    VALID,
-    decode_records,
-    encode_body,
-    encode_json,
-    from_bytes,
-    is_valid,
-    log_key,
-    pack_crc,
-    with_checksum,
-)
+from journal._storage.lmdb import format as lmdb_format
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._store import (
-    DIGEST_BYTES,
-    IDENTITIES,
-    INDEX_TABLES,
-    NAME_BYTES_MAX,
-    OPEN,
-    STREAMS,
-    Conflict,
-    Pending,
-    Receipt,
-    SpaceClass,
-    Write,
-    encode,
-    identity_key,
-    index_keys,
-    pack_u64,
-)
 from journal.errors import CorruptRecordError
 
 _LARGE_BYTES: Final = 1_500
 """A longer value may get overflow pages of its own, depending on the length of its key."""
-_CHECKED_TABLES: Final = frozenset(b"".join(INDEX_TABLES)) - frozenset(IDENTITIES + STREAMS + OPEN)
+_CHECKED_TABLES: Final = frozenset(b"".join(_store.INDEX_TABLES)) - frozenset(
+    _store.IDENTITIES + _store.STREAMS + _store.OPEN
+)
 """Tables in which an insert checks the adjacent rows for corruption. In other indexes, a lookup has just done so."""
 
 
@@ -66,11 +38,11 @@ class Batch(msgspec.Struct):
         link: The hash-chain digest of the record at position `head`.
     """
 
-    pendings: Sequence[Pending]
+    pendings: Sequence[_store.Pending]
     head: int = 0
     link: bytes = b""
-    results: list[tuple[Pending, Receipt | Conflict | BaseException]] = []
-    writers: dict[SpaceClass, list[Pending]] = {}
+    results: list[tuple[_store.Pending, _store.Receipt | _store.Conflict | BaseException]] = []
+    writers: dict[_store.SpaceClass, list[_store.Pending]] = {}
     txn_id: int = 0
     touched: int = 0
     large: list[int] = []
@@ -82,15 +54,15 @@ class Batch(msgspec.Struct):
         """Apply each write whose `guards` match the current rows, and add the result of every write to `results`."""
         keys: list[bytes] = []
         for pending in self.pendings:
-            if type(write := pending.request) is Write:
+            if type(write := pending.request) is _store.Write:
                 keys += write.guards
                 if write.records and type(record := write.records[0]) is OperationRecord:
-                    keys.append(STREAMS + record.stream.encode())
+                    keys.append(_store.STREAMS + record.stream.encode())
         known, changes = snapshot.search(keys), self._changes
         cache: dict[Any, Any] = {}
         for pending in self.pendings:
             write = pending.request
-            if not isinstance(write, Write):
+            if not isinstance(write, _store.Write):
                 self._flush(snapshot, known)
                 try:
                     write = write.decide(snapshot, cache)
@@ -104,9 +76,9 @@ class Batch(msgspec.Struct):
                 if not position and key not in known and key not in changes:
                     continue
                 value = changes[key] if key in changes else known.get(key, b"")
-                if from_bytes(value[:8]) != position:
+                if lmdb_format.from_bytes(value[:8]) != position:
                     self._flush(snapshot, known)
-                    self.results.append((pending, Conflict(snapshot.get(list(write.guards)))))
+                    self.results.append((pending, _store.Conflict(snapshot.get(list(write.guards)))))
                     break
             else:
                 if write.records or write.rows or write.rewrites:
@@ -117,12 +89,12 @@ class Batch(msgspec.Struct):
                     self._rewrite(snapshot, write.rewrites)
         self._flush(snapshot)
 
-    def _stage(self, write: Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> Receipt:
+    def _stage(self, write: _store.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> _store.Receipt:
         """Encode and buffer a write for `_flush`. For speed, this inlines `chain` and the functions of `format`."""
         changes, position, link, records = self._changes, self.head, self.link, write.records
         first, head = position + 1, position + len(records)
         for key, content in write.rows:
-            changes[key] = b"" if content is None else with_checksum(key, pack_u64(head) + content)
+            changes[key] = b"" if content is None else lmdb_format.with_checksum(key, _store.pack_u64(head) + content)
             if content and len(content) > _LARGE_BYTES:
                 self.large.append(len(changes[key]))
         log = self._log
@@ -130,48 +102,50 @@ class Batch(msgspec.Struct):
         name = first_place = identity_prefix = b""
         for record in records:
             position += 1
-            place = pack_u64(position)
+            place = _store.pack_u64(position)
             if type(record) is OperationRecord:
                 stream, epoch, op_id = record.stream, record.epoch, record.op_id
                 actor, at, payload_hash = record.actor, record.at, record.payload_hash
                 if not sequence:
-                    name, first_place, identity_prefix = stream.encode(), place, identity_key(stream, epoch, "")
-                    key = STREAMS + name
+                    name, first_place, identity_prefix = stream.encode(), place, _store.identity_key(stream, epoch, "")
+                    key = _store.STREAMS + name
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
-                    sequence = from_bytes(value[CONTENT])
+                    sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                     first_sequence = sequence + 1
                 sequence += 1
-                chained = pack_u64(sequence) + encode((stream, epoch, op_id, actor, at, payload_hash))
-                body = encode_json((stream, sequence, position, op_id, actor, at, Raw(record.payload), False, epoch))
+                chained = _store.pack_u64(sequence) + _store.encode((stream, epoch, op_id, actor, at, payload_hash))
+                body = lmdb_format.encode_json(
+                    (stream, sequence, position, op_id, actor, at, Raw(record.payload), False, epoch)
+                )
                 body += payload_hash
                 key = identity_prefix + op_id.encode()
-                if len(key) > NAME_BYTES_MAX:
-                    key = identity_key(stream, epoch, op_id)
-                changes[key] = place + pack_crc(crc32(key + place))
+                if len(key) > _store.NAME_BYTES_MAX:
+                    key = _store.identity_key(stream, epoch, op_id)
+                changes[key] = place + lmdb_format.pack_crc(crc32(key + place))
                 if position == head or type(records[position - first + 1]) is not OperationRecord:
-                    key, content = STREAMS + name, place + pack_u64(sequence)
-                    changes[key] = content + pack_crc(crc32(key + content))
-                    key = RANGES + len(name).to_bytes() + name + place
-                    changes[key] = first_place + pack_crc(crc32(key + first_place))
+                    key, content = _store.STREAMS + name, place + _store.pack_u64(sequence)
+                    changes[key] = content + lmdb_format.pack_crc(crc32(key + content))
+                    key = lmdb_format.RANGES + len(name).to_bytes() + name + place
+                    changes[key] = first_place + lmdb_format.pack_crc(crc32(key + first_place))
             else:
-                chained = body = encode(record)
+                chained = body = _store.encode(record)
                 if position == head or getattr(records[position - first + 1], "previous", 0) != PRECEDING:
-                    for key in index_keys(record):
-                        changes[key] = place + pack_crc(crc32(key + place))
+                    for key in _store.index_keys(record):
+                        changes[key] = place + lmdb_format.pack_crc(crc32(key + place))
                 if type(record) is ResetRecord:
-                    key = STREAMS + record.stream.encode()
-                    changes[key] = with_checksum(key, place + pack_u64(0))
-            link = sha256(link + place + chained).digest()[:DIGEST_BYTES]
-            key = pack_u64(LOG_BASE + position)
+                    key = _store.STREAMS + record.stream.encode()
+                    changes[key] = lmdb_format.with_checksum(key, place + _store.pack_u64(0))
+            link = sha256(link + place + chained).digest()[: _store.DIGEST_BYTES]
+            key = _store.pack_u64(lmdb_format.LOG_BASE + position)
             body += link
-            body += pack_crc(crc32(key + body))
+            body += lmdb_format.pack_crc(crc32(key + body))
             log.append((key, body))
             if len(body) > _LARGE_BYTES:
                 self.large.append(len(body))
                 if getattr(record, "proof", None):
                     self.outcome_bytes = max(self.outcome_bytes, len(body))
         self.head, self.link = head, link
-        return Receipt(write, first, first_sequence)
+        return _store.Receipt(write, first, first_sequence)
 
     def _flush(self, snapshot: Snapshot, known: dict[bytes, bytes] | None = None) -> None:
         """Write the buffered changes to the transaction. If more writes follow, pass their row cache as `known`."""
@@ -190,7 +164,7 @@ class Batch(msgspec.Struct):
                 after, after_value = cursor.item()
                 cursor.prev()
                 before, before_value = cursor.item()
-                is_intact = crc32(before + before_value) == VALID == crc32(after + after_value)
+                is_intact = crc32(before + before_value) == lmdb_format.VALID == crc32(after + after_value)
                 if after != key and not (is_intact and before < key < after):
                     snapshot.search([key])  # raises unless the corrupt row belongs to another table
                 txn.put(key, value)
@@ -209,15 +183,17 @@ class Batch(msgspec.Struct):
         values = {}
         for position, record in rewrites:
             # LMDB merges pages when rows are deleted, but not when they shrink. So delete all of them first.
-            key = log_key(position)
+            key = lmdb_format.log_key(position)
             old = txn.pop(key) or b""
-            if not is_valid(key, old):
+            if not lmdb_format.is_valid(key, old):
                 raise CorruptRecordError(position, "it cannot be read")
-            values[key] = with_checksum(key, encode_body(position, record) + old[LINK])
+            values[key] = lmdb_format.with_checksum(
+                key, lmdb_format.encode_body(position, record) + old[lmdb_format.LINK]
+            )
             if len(values[key]) > _LARGE_BYTES:
                 self.large.append(len(values[key]))
-            for key in index_keys(record) if isinstance(record, PrunedRecord) else ():
-                self._changes[key] = with_checksum(key, pack_u64(position))
+            for key in _store.index_keys(record) if isinstance(record, PrunedRecord) else ():
+                self._changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
         txn.cursor().putmulti(sorted(values.items()))
         self.touched += 2 * len(values)
         for position, record in rewrites:
@@ -228,21 +204,21 @@ class Batch(msgspec.Struct):
     def _merge_into_next(self, txn: Any, position: int) -> None:
         """Merge the `PrunedRecord` at `position` into the next one, if they are adjacent and the first has no `key`."""
         cursor = txn.cursor()
-        if not cursor.set_key(log_key(position)):
+        if not cursor.set_key(lmdb_format.log_key(position)):
             return
         key, value = cursor.item()
         cursor.next()
         next_key, next_value = cursor.item()
         # The last record is never merged, so that `Snapshot.tail` can infer its position if it is corrupt.
         if (
-            not is_valid(key, value)
-            or not is_valid(next_key, next_value)
-            or from_bytes(next_key) == LOG_BASE + self.head
+            not lmdb_format.is_valid(key, value)
+            or not lmdb_format.is_valid(next_key, next_value)
+            or lmdb_format.from_bytes(next_key) == lmdb_format.LOG_BASE + self.head
         ):
             return
-        match decode_records([value, next_value]):
+        match lmdb_format.decode_records([value, next_value]):
             case [PrunedRecord(key=None, first=first), PrunedRecord() as following] if following.first == position + 1:
-                body = encode(msgspec.structs.replace(following, first=first))
-                txn.put(next_key, with_checksum(next_key, body + next_value[LINK]))
+                body = _store.encode(msgspec.structs.replace(following, first=first))
+                txn.put(next_key, lmdb_format.with_checksum(next_key, body + next_value[lmdb_format.LINK]))
                 txn.delete(key)
                 self.touched += 1
