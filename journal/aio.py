@@ -43,6 +43,7 @@ from recovery.retry import Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
+_Check = Callable[[Reader], object]
 
 
 def _with_parameters_of(source: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
@@ -198,6 +199,15 @@ class AsyncJournal(JournalBase):
         """Yield the operations after a position, in log order. See `Journal.read`."""
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
+
+    def follow(self, stream: str | None = None, *, after: int) -> AsyncIterator[values.Committed]:
+        """Yield the operations after a position, then wait for more until the journal is closed.
+
+        See `Journal.follow`. Cancelling a wait for the next operation ends the iteration.
+        """
+        stream, after = log_reading.check_range(stream, after)
+        check = self._check_if_local(partial(log_reading.check_readable, stream=stream, cursor=after))
+        return self._follow(stream, after, check)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[values.LogEntry]:
         """Yield the log records of any kind after a position. See `Journal.log`."""
@@ -547,11 +557,8 @@ class AsyncJournal(JournalBase):
         self._handle.check()
         return self._handle.pool.run(function)
 
-    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] | None = None) -> AsyncIterator[T]:
-        self._handle.check()
-        if check is not None and not self._store.is_remote:
-            self._handle.read(check)
-            check = None
+    def _iterate(self, pages: Iterator[list[T]], check: _Check | None = None) -> AsyncIterator[T]:
+        check = self._check_if_local(check)
 
         async def items() -> AsyncIterator[T]:
             if check is not None:
@@ -561,6 +568,24 @@ class AsyncJournal(JournalBase):
                     yield item
 
         return items()
+
+    async def _follow(self, stream: str | None, after: int, check: _Check | None) -> AsyncIterator[values.Committed]:
+        with self._handle.until_closed():
+            if check is not None:
+                await self._read(check)
+            while True:
+                page = await self._run(log_reading.next_operations(self._ctx, self._handle.hooks, stream, after))
+                for committed in page:
+                    yield committed
+                after = page[-1].position
+
+    def _check_if_local(self, check: _Check | None) -> _Check | None:
+        """Run an iterator's check of its cursor now, or return the check if it would block the event loop."""
+        self._handle.check()
+        if check is None or self._store.is_remote:
+            return check
+        self._handle.read(check)
+        return None
 
 
 class _Journal(Journal):

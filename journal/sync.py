@@ -235,6 +235,16 @@ class Journal(JournalBase):
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
+    def follow(self, stream: str | None = None, *, after: int) -> Iterator[values.Committed]:
+        """Yield the operations after a position like `read`, then wait for more from any process.
+
+        The iteration ends when this journal is closed. New operations are found by polling, as in `wait`. The errors are
+        those of `read`. After an error, call `follow` again with the position of the last operation that you handled.
+        """
+        stream, after = log_reading.check_range(stream, after)
+        self._read(log_reading.check_readable, stream, after)
+        return self._follow(stream, after)
+
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[values.LogEntry]:
         """Yield up to `limit` records of any kind after a position, corrupt ones included. Values are plain JSON.
 
@@ -769,6 +779,13 @@ class Journal(JournalBase):
         if check is not None:
             self._handle.read(check)
         return chain.from_iterable(iter(partial(self._next_page, pages), None))
+
+    def _follow(self, stream: str | None, after: int) -> Iterator[values.Committed]:
+        with self._handle.until_closed():
+            while True:
+                page = self._run(log_reading.next_operations(self._ctx, self._handle.hooks, stream, after))
+                yield from page
+                after = page[-1].position
 
     def _next_page(self, pages: Iterator[list[T]]) -> list[T] | None:
         self._check_caller()

@@ -7,7 +7,7 @@ import logging
 import os
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol, TypeVar
@@ -286,6 +286,15 @@ class Handle:
         self.check(may_be_closed=True)
         self.group.check_reentry()
         self.in_flight.begin_close(is_blocking=is_blocking)
+
+    @contextlib.contextmanager
+    def until_closed(self) -> Iterator[None]:
+        """End the block without an error when `close` is called. A journal that a failure has closed still raises."""
+        try:
+            yield
+        except JournalClosedError:
+            if not self.in_flight.is_closing:
+                raise
 
     def finish_close(self, *, linger: bool = False) -> None:
         """Wait for running effects and steps, and close the store.

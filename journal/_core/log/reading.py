@@ -60,6 +60,20 @@ def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
     return Cursor(position)
 
 
+def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int) -> Steps[list[Committed]]:
+    """Return the first page of operations after a position. If there is none yet, wait for one."""
+    while True:
+        seen = yield from wait(ctx, hooks, after, None)
+        page: list[Committed] = yield Read(partial(_first_page, hooks.schema, stream, after), is_long=True)
+        if page:
+            return page
+        after = seen
+
+
+def _first_page(schema: Schema, stream: str | None, after: int, reader: _store.Reader) -> list[Committed]:
+    return next(_operation_pages(reader, schema, stream, after, math.inf), [])
+
+
 def streams(reader: _store.Reader) -> list[str]:
     """Return the sorted names of all streams."""
     return [_stream_name(reader, row) for row in _store.scan_all(reader, _store.STREAMS)]
@@ -102,12 +116,19 @@ def check_position(reader: _store.Reader, cursor: Any) -> int:
     return log_streams.check_in_log(reader, check_int(cursor, "cursor"))
 
 
+def check_range(stream: Any, after: Any) -> tuple[str | None, int]:
+    """Return the valid `stream` and `after` arguments of `read` or `follow`."""
+    if stream is not None:
+        stream = check_stream(stream)
+    return stream, check_int(after, "cursor")
+
+
 def operation_pages(
     reader: _store.Reader, schema: Schema, stream: Any, after: Any, limit: Any
 ) -> Iterator[list[Committed]]:
     """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
-    stream = None if stream is None else check_stream(stream)
-    return _operation_pages(reader, schema, stream, check_int(after, "cursor"), check_limit(limit))
+    stream, after = check_range(stream, after)
+    return _operation_pages(reader, schema, stream, after, check_limit(limit))
 
 
 def _operation_pages(

@@ -9,7 +9,7 @@ import pytest
 import journal
 from journal import AsyncJournal, Journal
 
-ITERATORS = {"effects", "log", "read", "verify"}
+ITERATORS = {"effects", "follow", "log", "read", "verify"}
 METHODS = sorted(name for name, _ in inspect.getmembers(Journal, inspect.isfunction) if not name.startswith("_"))
 PROPERTIES = sorted(name for name, _ in inspect.getmembers(Journal, lambda member: isinstance(member, property)))
 
