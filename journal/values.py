@@ -163,7 +163,10 @@ class Uncertain(msgspec.Struct, _Response, frozen=True):
 
 
 class Found(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """Wraps a proof returned by `reconcile`. Required if the proof is `None`, a boolean, zero or empty."""
+    """Wraps a value that exists, so that it cannot be mistaken for a missing one.
+
+    `reconcile` must wrap a proof that is `None`, a boolean, zero or empty. `Journal.step_result` wraps every result.
+    """
 
     proof: T
 
