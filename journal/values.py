@@ -118,6 +118,20 @@ class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_default
         return Committed.effect_key(self, action, *subject)  # type: ignore[arg-type]  # has the fields that it reads
 
 
+class Envelope(msgspec.Struct, Generic[Operation], frozen=True):
+    """An operation with its metadata, as `apply` receives it from a `Reducer` with `envelope=True`.
+
+    The fields are those of `Committed`. They are the same when the operation is appended and when it is replayed. There
+    is no position, because that is assigned only after `apply` has accepted the operation.
+    """
+
+    operation: Operation
+    sequence: int
+    op_id: str
+    actor: str
+    at: int
+
+
 class Loaded(msgspec.Struct, _Response, Generic[T], frozen=True):
     """A stream's state, with the position and sequence of its last operation. Both are 0 for an empty stream."""
 

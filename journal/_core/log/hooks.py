@@ -17,7 +17,7 @@ import msgspec
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import Epoch
-from journal._core.validation import check_function, check_int
+from journal._core.validation import check_bool, check_function, check_int
 from journal._limits import VALUE_BYTES_MAX
 from journal.errors import InvalidOperationError, OperationRefusedError, error_text
 
@@ -43,9 +43,11 @@ class Reducer(msgspec.Struct, frozen=True):
         upgrade: `upgrade(state)` receives a compacted stream's snapshot as plain JSON and returns it as `type`. The
             snapshot may come from any earlier version, or from this version with another type. It is overwritten only
             if it comes from an earlier version.
+        envelope: Pass `apply` an `Envelope`, which has the operation with its sequence, ID, actor and time, instead of
+            the bare operation. `validate` and `authorize` still receive the operation.
 
     Raises:
-        TypeError: A function has the wrong signature, or a number is not an `int`.
+        TypeError: A function has the wrong signature, a number is not an `int`, or `envelope` is not a `bool`.
         ValueError: `snapshot_every` is less than 1, or `version` is negative.
     """
 
@@ -55,9 +57,11 @@ class Reducer(msgspec.Struct, frozen=True):
     snapshot_every: int = 100
     version: int = 1
     upgrade: Callable[[Any], Any] | None = None
+    envelope: bool = False
 
     def __post_init__(self) -> None:
         _check_reducer_functions(self, is_async=True)  # `open` rejects coroutine functions, as for the other hooks
+        check_bool(self.envelope, "Reducer: envelope")
         check_int(self.snapshot_every, "Reducer: snapshot_every", 1)
         if check_int(self.version, "Reducer: version", 0) >= 1 << 63:
             raise ValueError(f"Reducer: version must be less than 2**63, not {self.version}")

@@ -23,7 +23,7 @@ from journal._core.validation import check_stream
 from journal._records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode
 from journal.errors import CorruptRecordError, InvalidOperationError
-from journal.values import Cursor, Finding, Loaded
+from journal.values import Cursor, Envelope, Finding, Loaded
 
 
 class StaleStateError(Exception):
@@ -157,9 +157,11 @@ class Projector:
     def apply_new(self, state: State, records: list[OperationRecord]) -> State:
         """Validate, authorize and apply uncommitted operations. The position of the result is 0."""
         hooks, json = self._hooks, state.json
-        for record in records:
+        for sequence, record in enumerate(records, state.sequence + 1):
             hooks.check(self._stream, record.op_id, record.actor, record.payload, json)
             operation = hooks.schema.decode(record.payload)
+            if self._reducer.envelope:
+                operation = Envelope(operation, sequence, record.op_id, record.actor, record.at)
             json = hooks.reduce((self._stream, record.op_id, None), "apply", hooks.state_codec.load(json), operation)
         return replace(state, sequence=state.sequence + len(records), position=0, json=json)
 
@@ -225,8 +227,12 @@ class Projector:
             sequence, position = state.sequence + 1, envelope.position
             if envelope.repeated or (envelope.epoch, envelope.sequence) != (state.epoch, sequence):
                 raise CorruptRecordError(position, f"operation {sequence} is missing", stream=self._stream)
-            arguments = hooks.state_codec.load(state.json), hooks.schema.decode_operation(envelope).operation
-            json = hooks.reduce((self._stream, envelope.op_id, position), "apply", *arguments)
+            operation = hooks.schema.decode_operation(envelope).operation
+            if self._reducer.envelope:
+                operation = Envelope(operation, sequence, envelope.op_id, envelope.actor, envelope.at)
+            json = hooks.reduce(
+                (self._stream, envelope.op_id, position), "apply", hooks.state_codec.load(state.json), operation
+            )
             state = State(state.epoch, sequence, position, json, state.snapshot_due)
         return state
 
