@@ -184,6 +184,15 @@ class PrunedRecord(Stored, frozen=True, tag=6):
     guarantee: Guarantee | None = None
 
 
+class ReplicaRecord(Stored, frozen=True, tag=20):
+    """Binds a replica's name to an actor in one stream, for all epochs. It is never superseded."""
+
+    stream: str
+    replica: str
+    actor: str
+    at: int
+
+
 class JobRecord(Stored, frozen=True, tag=7):
     """One change of a job, which holds the job's complete state.
 
@@ -274,7 +283,8 @@ class EventRecord(Stored, frozen=True, tag=9):
 
 
 AppRecord = JobRecord | CallRecord | EventRecord
-LogRecord = OperationRecord | EffectEntry | StepRecord | CompactionRecord | ResetRecord | PrunedRecord | AppRecord
+StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
+LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | AppRecord
 
 KINDS: Final[dict[type[LogRecord], str]] = {
     OperationRecord: "operation",
@@ -282,6 +292,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     StepRecord: "durability/step",
     CompactionRecord: "compaction",
     ResetRecord: "reset",
+    ReplicaRecord: "replica",
     PrunedRecord: "pruned",
     JobRecord: "durability/job",
     CallRecord: "durability/call",

@@ -32,6 +32,7 @@ from journal._records import (
     EventRecord,
     LogRecord,
     OperationRecord,
+    ReplicaRecord,
     ResetRecord,
     RestoredRow,
     StepRecord,
@@ -78,6 +79,7 @@ LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord
 EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
+REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
 STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
 PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord
 OPEN: Final = b"\x70"  # key -> the last event, while the intent is open
@@ -113,6 +115,7 @@ INDEX_TABLES: Final = {
     EFFECTS: "effects",
     IDENTITIES: "identities",
     EPOCHS: "epochs",
+    REPLICAS: "replicas",
     STREAMS: "streams",
     PRUNED: "pruned",
     OPEN: "open",
@@ -371,6 +374,8 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         return (STEPS + shorten(record.key),)
     if isinstance(record, CompactionRecord | ResetRecord):
         return (EPOCHS + record.stream.encode(),)
+    if isinstance(record, ReplicaRecord):
+        return (replica_key(record.stream, record.replica),)
     if isinstance(record, AppRecord):
         return tuple(_app_keys(record))
     return () if record.key is None else (PRUNED + record.key,)
@@ -441,6 +446,11 @@ def identity_key(stream: str, epoch: int, op_id: str) -> bytes:
     """Return the key of an operation in `IDENTITIES`."""
     name = f"{len(stream)}:{stream}:{epoch}:{op_id}".encode()
     return IDENTITIES + (name if len(name) <= NAME_BYTES_MAX else shorten(name))
+
+
+def replica_key(stream: str, replica: str) -> bytes:
+    """Return the key of a replica's binding in `REPLICAS`."""
+    return REPLICAS + shorten(name_key(stream) + replica.encode())
 
 
 def shorten(name: bytes) -> bytes:

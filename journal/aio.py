@@ -150,22 +150,37 @@ class AsyncJournal(JournalBase):
         await self.close()
 
     async def append(
-        self, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "", expected: int | None = None
+        self,
+        stream: str,
+        operation: Any,
+        *,
+        op_id: str | UUID,
+        actor: str = "",
+        expected: int | None = None,
+        replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
         """Commit one operation to a stream.
 
         See `Journal.append`. If the call is cancelled while it waits for its turn to write, nothing is written.
         """
         (result,) = await self._run(
-            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
+            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
         )
         return result
 
     async def append_all(
-        self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
+        self,
+        stream: str,
+        operations: Iterable[tuple[str | UUID, Any]],
+        *,
+        actor: str = "",
+        expected: int | None = None,
+        replica: str | None = None,
     ) -> list[values.Committed | values.AlreadyCommitted]:
         """Commit several operations atomically. See `Journal.append_all`."""
-        return await self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
+        return await self._run(
+            append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
+        )
 
     async def enqueue(
         self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = ""

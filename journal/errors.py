@@ -113,7 +113,10 @@ class InvalidOperationError(_OperationError):
 
 
 class OperationRefusedError(_OperationError):
-    """Raised when the `authorize` callback rejects an operation, or a job's operation was refused in the outbox."""
+    """Raised when `authorize` rejects an operation, or its `replica` belongs to another actor.
+
+    It is also raised if a job's operation was refused in the outbox.
+    """
 
     def __init__(self, stream: str, op_id: str, actor: str, reason: str) -> None:
         super().__init__(stream, op_id, actor, reason)

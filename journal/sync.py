@@ -145,7 +145,14 @@ class Journal(JournalBase):
         self._handle.finish_close()
 
     def append(
-        self, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "", expected: int | None = None
+        self,
+        stream: str,
+        operation: Any,
+        *,
+        op_id: str | UUID,
+        actor: str = "",
+        expected: int | None = None,
+        replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
         """Commit one operation, and return it as decoded from its stored form.
 
@@ -160,23 +167,34 @@ class Journal(JournalBase):
             actor: The user or service that appends it, at most 4,096 bytes of UTF-8.
             expected: Append only if the stream's last operation has this sequence number. Pass 0 to require an empty
                 stream.
+            replica: The name of the client, such as a device, that created the operation, 1 to 255 bytes of UTF-8. The
+                first commit with this name binds it to `actor` in this stream. The binding is permanent, and survives
+                `compact` and `reset`.
 
         Raises:
             InvalidOperationError: The operation cannot be stored, or `validate` or the reducer raised.
-            OperationRefusedError: `authorize` rejected it.
+            OperationRefusedError: `authorize` rejected it, or `replica` is bound to another actor.
             IdentityConflictError: The `op_id` was committed with a different operation or actor.
             SequenceConflictError: The stream's sequence is not `expected`.
         """
         (result,) = self._run(
-            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected)
+            append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
         )
         return result
 
     def append_all(
-        self, stream: str, operations: Iterable[tuple[str | UUID, Any]], *, actor: str = "", expected: int | None = None
+        self,
+        stream: str,
+        operations: Iterable[tuple[str | UUID, Any]],
+        *,
+        actor: str = "",
+        expected: int | None = None,
+        replica: str | None = None,
     ) -> list[values.Committed | values.AlreadyCommitted]:
         """Commit `(op_id, operation)` pairs atomically, and return a result for each. The rules of `append` apply."""
-        return self._run(append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected))
+        return self._run(
+            append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
+        )
 
     def enqueue(self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "") -> None:
         """Put an operation into the outbox as part of the application's transaction. PostgreSQL only.
@@ -184,8 +202,8 @@ class Journal(JournalBase):
         The outbox is a table of operations that wait to be appended. If the transaction commits, a later `drain`
         appends the operation. Only then do `validate`, `authorize`, the reducer and the check for a reused `op_id` run.
 
-        This method takes no journal lock and works with `readonly=True`. The arguments after `connection` are those of
-        `append`.
+        This method takes no journal lock and works with `readonly=True`. The arguments after `connection` have the same
+        meaning as in `append`.
 
         `connection` is a psycopg connection, a SQLAlchemy `Connection` or `Session`, or a Django connection. It must be
         connected to the journal's database.

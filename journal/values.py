@@ -240,8 +240,8 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
     """A log record of any kind.
 
     Attributes:
-        kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `pruned` or `corrupt`.
-            `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`.
+        kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `replica`, `pruned` or
+            `corrupt`. `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`.
         at: The time of the commit, in nanoseconds since the Unix epoch.
         fields: The record's other fields, named as in `Committed` and `EffectEvent`. The values are plain JSON, except
             for tuple keys. A compacted operation has no `operation` field. An erased record has an `erased` field.

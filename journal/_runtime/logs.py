@@ -71,8 +71,11 @@ class EventLog:
                     break
             else:
                 return
+        sequence = receipt.sequence
         for index, record in enumerate(records):
-            level, event, fields = _describe(record, receipt.sequence + index, milliseconds(seconds))
+            level, event, fields = _describe(record, sequence, milliseconds(seconds))
+            if type(record) is _records.OperationRecord:
+                sequence += 1
             self.emit(level, event, position=receipt.position + index, **fields, kind=_records.kind_of(record))
 
     def failed(self, error: BaseException) -> None:
@@ -117,6 +120,8 @@ def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | Non
             return "info", "stream_compacted", {"stream": record.stream, "floor": record.through}
         case _records.ResetRecord():
             return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
+        case _records.ReplicaRecord():
+            return "info", "replica_bound", {"stream": record.stream, "replica": record.replica, "actor": record.actor}
     raise AssertionError(f"{type(record).__name__} is never appended")
 
 

@@ -148,7 +148,7 @@ def decline() -> None:
 
 
 def write_every_record_kind(j: journal.Journal) -> None:
-    j.append("orders", 1, op_id="1", actor="shop")
+    j.append("orders", 1, op_id="1", actor="shop", replica="till-1")
     for _ in range(2):  # The second call fails in reconcile.
         with pytest.raises(EffectUnresolvedError):
             j.effect("charge", run=lambda: 1 / 0, reconcile=lambda signal: 1 / 0)
@@ -157,7 +157,7 @@ def write_every_record_kind(j: journal.Journal) -> None:
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)
     j.clear_effect(("mail", 1), reason="it came back")
     j.step("quote", lambda: 1)
-    j.compact("orders", 1)
+    j.compact("orders", 2)
     j.reset("orders")
 
 

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import journal
 from journal._records import FORMAT_VERSION, OwnerRow
 from journal._storage.lmdb import owners
+from journal._store import IDENTITIES
 from journal.admin import Admin
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
@@ -76,6 +77,15 @@ def build_app(directory: Path) -> None:
         admin.resolve(("charge", "direct"), journal.NotPerformed("lost"), resend=True, actor="ann", reason="ticket")
 
 
+def replica_rows(directory: Path) -> dict[str, str]:
+    """Bind a replica in a new journal, and return the rows of its streams and its log."""
+    with patch("os.urandom", lambda size: bytes(range(size))):
+        j = journal.open(directory, clock=lambda: START, map_size=2**20, logger=RecordingLogger())
+    with j:
+        j.append("orders", 1, op_id="1", actor="ann", replica="phone")
+    return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
+
+
 def hex_rows(directory: Path) -> dict[str, str]:
     return {key.hex(): value.hex() for key, value in read_rows(directory).items()}
 
@@ -89,3 +99,5 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         build_app(Path(name))
         (DATA / "app-rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "replica-rows.json").write_text(json.dumps(replica_rows(Path(name)), indent=1) + "\n")

@@ -5,6 +5,7 @@ An operation is an `OperationRecord` in the log. These index tables of `journal.
     IDENTITIES  each operation, by stream, epoch and op_id
     STREAMS     the last sequence of each stream
     EPOCHS      the last reset or compaction of each stream that has had one
+    REPLICAS    the actor that owns each replica of a stream
 
 These data tables are written explicitly:
 
@@ -21,7 +22,7 @@ Consider `append("orders", order, op_id="7")`:
    updates `IDENTITIES` and `STREAMS`.
 2. If the row exists, nothing is written. An equal operation gets the first result, and any other is a conflict.
 3. `hooks` runs `validate`, `authorize` and the reducer as part of the same commit. From time to time, `snapshots` adds
-   the new state to it, in `SNAPSHOTS`.
+   the new state to it, in `SNAPSHOTS`. With `replica=`, `replicas` checks the row in `REPLICAS` or adds its record.
 4. `reading` returns the operation while its epoch is current. `load` applies it to the snapshot, if that is older.
 5. A reader saves its position in `CURSORS`. Once all readers have passed the operation, `compact` may record a new floor
    in `EPOCHS` and drop the payload, by way of `DELETIONS`. The row in `IDENTITIES` stays, so step 2 still applies.

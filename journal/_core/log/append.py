@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core.log import snapshots
+from journal._core.log import replicas, snapshots
 from journal._core.log.hooks import Hooks, State, as_hook
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
-from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import ERASED_PREFIX, CompactionRecord, OperationRecord, ResetRecord, is_erased
+from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
+from journal._records import ERASED_PREFIX, CompactionRecord, OperationRecord, ReplicaRecord, ResetRecord, is_erased
 from journal.errors import IdentityConflictError, InvalidOperationError, SequenceConflictError
 from journal.values import AlreadyCommitted, Committed
 
@@ -44,7 +44,15 @@ class Encoded(msgspec.Struct, frozen=True):
 
 
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
-    ctx: Context, hooks: Hooks, stream: Any, operations: Any, actor: Any, expected: Any, schema: Schema | None = None
+    ctx: Context,
+    hooks: Hooks,
+    stream: Any,
+    operations: Any,
+    actor: Any,
+    expected: Any,
+    schema: Schema | None = None,
+    *,
+    replica: Any = None,
 ) -> Steps[list[_Result]]:
     """Append `(op_id, operation)` pairs atomically. If given, `schema` encodes them instead of `hooks.schema`.
 
@@ -56,6 +64,8 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     if expected is not None:
         check_int(expected, "expected", 0)
+    if replica is not None:
+        replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     schema = schema or hooks.schema
     extend = None
     if type(operations) is Encoded:
@@ -74,10 +84,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
             guards[key if len(key) <= _store.NAME_BYTES_MAX else _store.identity_key(stream, number, op_id)] = 0
             payload_hash = sha256(payload).digest()[: _store.DIGEST_BYTES]  # `digest`, inlined for speed
             records.append(OperationRecord(stream, number, op_id, actor, at, payload_hash, payload))
-        if expected is None and not hooks.run_on_append:
+        if expected is None and replica is None and not hooks.run_on_append:
             reply = yield extend(_store.Write(guards, records)) if extend else _store.Write(guards, records)
         else:
-            reply = yield from _commit_checked(hooks, guards, records, expected, extend)
+            reply = yield from _commit_checked(hooks, guards, records, expected, extend, replica=replica)
         if type(reply) is _store.Receipt:
             sequence, offset = reply.sequence, reply.position - reply.sequence
             for op_id, (_, value) in new.items():
@@ -125,11 +135,17 @@ def _commit_checked(
     records: list[OperationRecord],
     expected: int | None,
     extend: Callable[[_store.Decision], _store.Decision] | None,
+    *,
+    replica: str | None,
 ) -> Steps[_store.Receipt | _store.Conflict]:
-    """Commit operations if the guards hold, the stream's sequence is as expected, and the hooks accept them."""
+    """Commit operations if the guards hold, the stream's sequence is as expected, and the hooks accept them.
+
+    A new replica is bound in the same commit. The position in the receipt is that of the first operation.
+    """
     stream = records[0].stream
 
     def decide(loaded: State | None, reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
+        binding = replicas.bind(reader, replica, records[0])
         stream_row, epoch_row, *identities = reader.get([_store.STREAMS + stream.encode(), *guards])
         epoch, sequence = epoch_of(epoch_row), sequence_of(stream_row)
         if any(identities) or epoch.position != guards[_store.EPOCHS + stream.encode()]:
@@ -139,7 +155,7 @@ def _commit_checked(
         if hooks.reducer is None:
             for record in records:
                 hooks.check(stream, record.op_id, record.actor, record.payload, None)
-            return _store.Write(guards, records)
+            return _store.Write(guards, [*binding, *records])
         projector = snapshots.Projector(hooks, stream)
         state = cache.get((State, stream))
         if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
@@ -147,13 +163,15 @@ def _commit_checked(
             state = cache[State, stream] = projector.current(reader, epoch, sequence, loaded)
         state, rows = projector.snapshot_if_due(reader, epoch, projector.apply_new(state, records))
         cache[State, stream] = state
-        return _store.Write(guards, records, rows, answer=state)
+        return _store.Write(guards, [*binding, *records], rows, answer=state)
 
     loaded, generation = None, hooks.states.generation
     while True:
         with contextlib.suppress(snapshots.StaleStateError):
             decision = _store.Decision(partial(as_hook, decide, loaded))
             reply: _store.Receipt | _store.Conflict = yield extend(decision) if extend else decision
+            if isinstance(reply, _store.Receipt) and isinstance(reply.write.records[0], ReplicaRecord):
+                reply = replace(reply, position=reply.position + 1)
             if isinstance(reply, _store.Receipt) and hooks.reducer is not None:
                 state = replace(reply.write.answer, position=reply.position + len(records) - 1)
                 hooks.states.put(stream, state, generation)

@@ -25,6 +25,7 @@ _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     _records.OperationRecord: ("stream", "epoch", "sequence", "op_id", "actor"),
     _records.CompactionRecord: ("stream", "epoch", "through"),
     _records.ResetRecord: ("stream", "epoch"),
+    _records.ReplicaRecord: ("stream", "replica", "actor"),
     _records.PrunedRecord: ("first",),
 }
 

@@ -21,7 +21,18 @@ from journal._store import (
     chain,
     digest,
 )
-from tests.support.golden import DATA, GOLDEN, LONG_KEY, REDUCER, REQUEST, TUPLE_KEY, build, build_app, hex_rows
+from tests.support.golden import (
+    DATA,
+    GOLDEN,
+    LONG_KEY,
+    REDUCER,
+    REQUEST,
+    TUPLE_KEY,
+    build,
+    build_app,
+    hex_rows,
+    replica_rows,
+)
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, read_rows, step
 from tests.support.stubs import unused
@@ -99,8 +110,15 @@ def test_app_writes_the_golden_rows(tmp_path: Path) -> None:
     assert hex_rows(tmp_path / "app") == json.loads((DATA / "app-rows.json").read_text())
 
 
+def test_replica_writes_the_golden_rows(path: Path) -> None:
+    assert replica_rows(path) == json.loads((DATA / "replica-rows.json").read_text())
+
+
 def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:
-    files = [json.loads(file.read_text()) for file in (GOLDEN / "rows.json", DATA / "app-rows.json")]
+    files = [
+        json.loads(file.read_text())
+        for file in (GOLDEN / "rows.json", DATA / "app-rows.json", DATA / "replica-rows.json")
+    ]
     records = decode_records(
         bytes.fromhex(value) for rows in files for key, value in rows.items() if key > log_key(0).hex()
     )
