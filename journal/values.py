@@ -444,7 +444,7 @@ class OutboxEntry(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         at: When it was enqueued, in nanoseconds since the Unix epoch.
-        operation: Plain JSON.
+        operation: Plain JSON, or `None` if it is nested too deeply to decode.
         reason: The error with which it was refused, as `Type: text`, or `None` if it is waiting.
     """
 

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._codec.encoding import TOO_DEEP, Encoder
+from journal._codec.depth import TOO_DEEP
+from journal._codec.encoding import Encoder
 from journal._codec.errors import Path, ValueRejectedError, key_path
 from journal._codec.types import field_values, is_pydantic, model_fields, struct_tag
 from journal._limits import VALUE_DEPTH_MAX
@@ -38,23 +39,28 @@ def plain_form(value: Any) -> bytes | None:
 
     This is a fast path. Both `None` and an exception mean that it does not support the value.
     """
-    form = encode_sorted(value)  # raises for a cycle, so the loop ends
-    containers: list[Iterable[Any]] = [(value,)]
+    # This loop also checks the depth, as `is_shallow` does, before msgspec sees the value. It allows one more level,
+    # for the map in which `App` puts the arguments of a call.
+    pending: list[tuple[Iterable[Any], int]] = [((value,), 0)]
     has_whole_float = False
-    for container in containers:
-        for item in container:
+    while pending:
+        items, depth = pending.pop()
+        if depth > VALUE_DEPTH_MAX + 1:
+            return None
+        for item in items:
             kind = type(item)
             if kind is str or kind is int or kind is bool or item is None:
                 continue
             if kind is dict:
                 "".join(item)  # raises unless all keys are strings
-                containers.append(item.values())
+                pending.append((item.values(), depth + 1))
             elif kind is list:
-                containers.append(item)
+                pending.append((item, depth + 1))
             elif kind is float and math.isfinite(item):
                 has_whole_float |= item.is_integer()
             else:
                 return None
+    form = encode_sorted(value)
     return encode_sorted(msgspec.json.Decoder(float_hook=normalize_float).decode(form)) if has_whole_float else form
 
 

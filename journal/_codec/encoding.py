@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Callable, Container, Iterable
+from collections import deque
+from collections.abc import Callable, Container, Iterable, Mapping
 from enum import Enum
 from typing import Any, Final
 
 import msgspec
 
 from journal._codec import types as codec_types
+from journal._codec.depth import TOO_DEEP
 from journal._codec.errors import Path, ValueRejectedError, format_path, key_path, rejected
 from journal._limits import VALUE_DEPTH_MAX
 from journal.values import Cursor
 
 EncodeHook = Callable[[Any], Any]
 encode_json: Final = msgspec.json.Encoder().encode
-TOO_DEEP: Final = f"value is nested deeper than {VALUE_DEPTH_MAX} levels"
 
 
 class Encoder(msgspec.Struct, frozen=True):
@@ -83,6 +84,7 @@ class Encoder(msgspec.Struct, frozen=True):
                 if item is not msgspec.UNSET and item is not field.omitted:
                     result[field.json_name] = self.to_json(item, (*path, field.name))
             return list(result.values()) if codec_types.is_array_like(cls) else result
+        self._check_contents(value, path)
         try:
             if cls in codec_types.TEXT_TYPES:
                 return msgspec.to_builtins(value)
@@ -99,6 +101,26 @@ class Encoder(msgspec.Struct, frozen=True):
             advice = "use a JSON value such as an ID, or declare the type and pass enc_hook= and dec_hook= to App() or open()"
             raise rejected(value, path, f"is not JSON serializable; {advice}")
         return self.to_json(replacement, path)
+
+    def _check_contents(self, value: Any, path: Path) -> None:
+        """Check the depth of a value that pydantic may serialize in one call. See `journal._codec.depth`."""
+        if len(path) > VALUE_DEPTH_MAX:
+            raise ValueRejectedError(TOO_DEEP)
+        if type(value) in codec_types.SCALARS:
+            return
+        if getattr(type(value), "__pydantic_root_model__", False):
+            self._check_contents(value.root, path)
+        elif isinstance(value, Mapping):
+            for key, item in value.items():
+                self._check_contents(item, key_path(path, key))
+        elif isinstance(value, list | tuple | set | frozenset | deque):
+            for index, item in enumerate(value):
+                self._check_contents(item, (*path, index))
+        elif (fields := codec_types.model_fields(value.__class__)) is not None:
+            excluded = {field.name for field in fields if field.is_excluded}
+            for name, item in codec_types.field_values(value).items():
+                if name not in excluded:
+                    self._check_contents(item, (*path, name))
 
     def _amend(self, value: Any, dumped: Any) -> Any:
         """Correct pydantic's output, which masks secrets, leaves sets unsorted and loses which fields were set."""

@@ -10,7 +10,6 @@ import functools
 import marshal
 from collections.abc import Callable
 from hashlib import sha256
-from itertools import accumulate
 from operator import attrgetter
 from typing import Any, Final
 
@@ -22,9 +21,9 @@ from journal._codec import types as codec_types
 from journal._codec.canonical import canonical_form, plain_form
 from journal._codec.comparison import are_identical, check_preserved
 from journal._codec.decoding import ConverterBuilder, DecodeHook, mismatch
-from journal._codec.encoding import TOO_DEEP, EncodeHook, Encoder, encode_json
+from journal._codec.depth import check_json_depth, is_shallow
+from journal._codec.encoding import EncodeHook, Encoder, encode_json
 from journal._codec.errors import TypeMismatchError, ValueRejectedError
-from journal._limits import VALUE_DEPTH_MAX
 
 __all__ = ["DIGEST_BYTES", "Codec", "TypeCodec", "TypeMismatchError", "ValueRejectedError", "decode_json"]
 
@@ -50,10 +49,6 @@ _MARSHAL_TYPES: Final = (
     | inspect.DictType
     | inspect.TypedDictType
 )
-_SHALLOW_BYTES_MAX: Final = 2 * VALUE_DEPTH_MAX
-"""JSON of this length cannot exceed the depth limit."""
-_NOT_STRUCTURE: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
-_DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
 
 class Codec:
@@ -177,7 +172,7 @@ class TypeCodec:
                 same types. Plain JSON may be converted to the declared type if no content is lost.
         """
         data, decoded, is_identical = b"", None, False
-        if self._has_fast_path:
+        if self._has_fast_path and (type(value) is str or is_shallow(value)):
             try:
                 data = encode_json(value)
                 decoded = self._decode(data)
@@ -201,8 +196,6 @@ class TypeCodec:
         size = len(data)
         if size > max_bytes:
             raise ValueRejectedError(f"value is too large: {size} bytes of JSON, and the limit is {max_bytes}")
-        if size > _SHALLOW_BYTES_MAX:
-            _check_depth(data)
         return data, decoded
 
     def _dump_general(self, value: Any) -> tuple[bytes, Any]:
@@ -223,6 +216,7 @@ class TypeCodec:
 
     def _round_trip(self, value: Any, encoder: Encoder, *, is_converted: bool = False) -> tuple[bytes, Any]:
         data = encode_json(encoder.to_json(value))
+        check_json_depth(data)
         decoded = self.load(data)
         if are_identical([value], [decoded]):
             return data, decoded
@@ -230,16 +224,6 @@ class TypeCodec:
         check_preserved(value, decoded, encoder)
         # Store the result of a conversion. Otherwise, each read would generate new default values.
         return (data, decoded) if is_converted else self._round_trip(decoded, encoder, is_converted=True)
-
-
-def _check_depth(data: bytes) -> None:
-    marks = data.translate(None, _NOT_STRUCTURE)
-    if marks.count(b"[") + marks.count(b"{") <= VALUE_DEPTH_MAX:
-        return
-    marks = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_STRUCTURE)
-    outside_strings = b"".join(marks.replace(b'""', b"").split(b'"')[::2])
-    if max(accumulate(map(_DEPTH_CHANGE.__getitem__, outside_strings)), default=0) > VALUE_DEPTH_MAX:
-        raise ValueRejectedError(TOO_DEEP)
 
 
 def _unserializable(value: object, error: Exception) -> str:

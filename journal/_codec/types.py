@@ -52,6 +52,8 @@ class Field(msgspec.Struct, frozen=True):
     compared: bool = True
     omitted: Any = msgspec.UNSET
     """The value for which the field is left out of the JSON."""
+    is_excluded: bool = False
+    """Whether pydantic always leaves the field out."""
 
 
 @functools.lru_cache(CACHED_TYPES_MAX)
@@ -70,7 +72,12 @@ def model_fields(cls: Any) -> tuple[Field, ...] | None:
         )
     if hasattr(cls, "__pydantic_fields__"):
         return tuple(
-            Field(name, info.serialization_alias or name, omitted=None if info.default is None else msgspec.UNSET)
+            Field(
+                name,
+                info.serialization_alias or name,
+                omitted=None if info.default is None else msgspec.UNSET,
+                is_excluded=bool(info.exclude),
+            )
             for name, info in cls.__pydantic_fields__.items()
         )
     if dataclasses.is_dataclass(cls):

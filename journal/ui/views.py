@@ -18,6 +18,8 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 import journal
+from journal._codec.depth import check_json_depth
+from journal._codec.errors import ValueRejectedError
 from journal.admin import Admin, EffectDetail
 from journal.ui.rendering import build_url, to_json
 from journal.ui.security import error_page, page, read_form, root_of
@@ -193,9 +195,11 @@ def _required(fields: Fields, name: str) -> str:
 
 
 def _decode(fields: Fields, name: str, annotation: Any) -> Any:
+    text = _required(fields, name)
     try:
-        return msgspec.json.decode(_required(fields, name), type=annotation)
-    except (msgspec.DecodeError, RecursionError) as error:
+        check_json_depth(text.encode())
+        return msgspec.json.decode(text, type=annotation)
+    except (msgspec.DecodeError, ValueRejectedError) as error:
         raise ValueError(f"the {name} {fields[name]!r} is invalid: {error}") from error
 
 

@@ -8,7 +8,8 @@ import pytest
 
 import journal
 from journal._core.log import outbox
-from journal._store import OUTBOX, Pending, Write, pack_u64
+from journal._records import OutboxRow
+from journal._store import OUTBOX, Pending, Write, encode, pack_u64
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
 
@@ -44,6 +45,18 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
             j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 5))
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
+
+
+def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) -> None:
+    entry = OutboxRow("s", "deep", "", 0, b"[" * 100_000 + b"]" * 100_000)
+    with open_with_entries(tmp_path, ("replaced", 1), ("next", 2)) as j:
+        j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
+
+        assert j.drain() == 1
+        (refused,) = j.outbox()
+
+    assert (refused.op_id, refused.operation) == ("deep", None)
+    assert "nested deeper" in str(refused.reason)
 
 
 def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:

@@ -459,3 +459,8 @@ with journal.open(":memory:") as j:
 sys.exit("pydantic" in sys.modules)
 """
     subprocess.run([sys.executable, "-c", script], check=True)
+
+
+@pytest.mark.slow
+def test_deep_nesting_is_rejected_in_a_thread_with_a_small_stack() -> None:
+    subprocess.run([sys.executable, "-m", "tests.support.small_stack"], check=True)

@@ -15,8 +15,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal import _store
+from journal._codec.depth import check_json_depth
 from journal._codec.keys import check_name
-from journal._codec.payloads import TypeMismatchError, decode_json
+from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.log import append
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
@@ -40,6 +41,7 @@ _REFUSALS: Final = (
     OperationRefusedError,
     TypeError,
     TypeMismatchError,
+    ValueRejectedError,
 )
 """Errors that concern one entry or stream, and so must not hold up the others. `TypeError` comes from a faulty hook."""
 
@@ -113,6 +115,8 @@ def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[i
 
 
 def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
+    for _, entry in entries:  # An entry may have been inserted with SQL instead of `enqueue`.
+        check_json_depth(entry.payload)
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
     first, deleting = entries[0][1], partial(_deleting, entries)
@@ -152,9 +156,17 @@ def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
     rows = [*_store.scan_all(reader, _store.OUTBOX), *_store.scan_all(reader, _store.REFUSED)]
     found = {int.from_bytes(row.key[1:]): _store.decode_row(row, OutboxRow) for row in rows}
     return [
-        OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, decode_json(row.payload), row.reason)
+        OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, _plain_operation(row), row.reason)
         for number, row in sorted(found.items())
     ]
+
+
+def _plain_operation(entry: OutboxRow) -> Any:
+    try:
+        check_json_depth(entry.payload)
+    except ValueRejectedError:
+        return None
+    return decode_json(entry.payload)
 
 
 def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:

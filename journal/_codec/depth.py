@@ -1,0 +1,69 @@
+"""Checks of a value's nesting that do not recurse.
+
+msgspec, pydantic and `marshal` recurse on the C stack. In a thread with a small stack, they crash the process before
+Python raises `RecursionError`. So they receive only values and JSON whose depth is known to be within the limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum
+from itertools import accumulate
+from typing import Any, Final
+
+import msgspec
+
+from journal._codec.errors import ValueRejectedError
+from journal._codec.types import SCALARS, model_fields
+from journal._limits import VALUE_DEPTH_MAX
+
+TOO_DEEP: Final = f"value is nested deeper than {VALUE_DEPTH_MAX} levels"
+
+_LEAVES: Final = SCALARS | {msgspec.UnsetType}
+_SHALLOW_BYTES_MAX: Final = VALUE_DEPTH_MAX
+"""JSON of this length cannot exceed the depth limit."""
+_NOT_STRUCTURE: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
+_DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
+
+
+def is_shallow(value: Any) -> bool:
+    """Return true only if a value is within the depth limit. Return false if it has a class that is not known here."""
+    if type(value) is dict and _LEAVES.issuperset(map(type, value.values())):  # halves the cost for a flat operation
+        return True
+    # The search is depth first, so that a cycle reaches the limit at once.
+    pending: list[tuple[Iterable[Any], int]] = [((value,), 1)]
+    while pending:
+        items, depth = pending.pop()
+        for item in items:
+            kind = type(item)
+            if kind in _LEAVES:
+                continue
+            if kind is dict:
+                children = item.values()
+            elif kind is list or isinstance(item, tuple):
+                children = item
+            elif isinstance(item, msgspec.Struct):
+                children = msgspec.structs.astuple(item)
+            elif isinstance(item, Enum) and type(item.value) in _LEAVES:
+                continue
+            elif (fields := model_fields(kind)) is not None:
+                children = [getattr(item, field.name, None) for field in fields]
+            else:
+                return False
+            if depth > VALUE_DEPTH_MAX:
+                return False
+            pending.append((children, depth + 1))
+    return True
+
+
+def check_json_depth(data: bytes) -> None:
+    """Raise `ValueRejectedError` if JSON text is nested too deeply. The text need not be valid."""
+    if len(data) <= _SHALLOW_BYTES_MAX:
+        return
+    marks = data.translate(None, _NOT_STRUCTURE)
+    if marks.count(b"[") + marks.count(b"{") <= VALUE_DEPTH_MAX:
+        return
+    marks = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_STRUCTURE)
+    outside_strings = b"".join(marks.replace(b'""', b"").split(b'"')[::2])
+    if max(accumulate(map(_DEPTH_CHANGE.__getitem__, outside_strings)), default=0) > VALUE_DEPTH_MAX:
+        raise ValueRejectedError(TOO_DEEP)
