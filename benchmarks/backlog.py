@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from benchmarks import measure
 from benchmarks.jobs import SLEEP_SECONDS, Service
 from benchmarks.workloads import THREADS
-from journal._core.jobs.changes import save_cursor
-from journal._core.jobs.reading import find_job, key_of, read_calls
-from journal._records import PRECEDING
-from journal._store import Write
+from journal._core.jobs.reading import JobName, find_job, handler_cursor_key, read_calls
+from journal._job_keys import key_of
+from journal._records import PRECEDING, CursorRow
+from journal._store import Write, encode
 from journal.admin import Admin
 
 BATCH = 5_000
@@ -46,7 +46,7 @@ def build(path: Path, **counts: int) -> None:
             for number in range(REAL_JOBS):
                 service.fulfil.submit(order, id=f"real-{order}-{number}")
             service.app.recover()
-            model = find_job(store, "fulfil", f"real-{order}-0").record
+            model = find_job(store, JobName("fulfil", f"real-{order}-0")).record
             claim = store.read_log(model.previous - 1, 1)[0].record
             timers = [row.record for row in read_calls(store, model) if row.record.kind == "wait"]
             for start in range(REAL_JOBS, count, BATCH):
@@ -58,7 +58,8 @@ def build(path: Path, **counts: int) -> None:
                     if timers:  # A job without an earlier record would not look for its timer.
                         records += [replace(timers[0], job=key_of(job)), replace(claim, **own)]
                     records.append(job)
-                run_steps(write for write in [Write({}, records, save_cursor(records[-1], time.time_ns()).rows)])
+                cursor = encode(CursorRow(records[-1].operation, "orders", time.time_ns()))
+                run_steps(write for write in [Write({}, records, [(handler_cursor_key("fulfil"), cursor)])])
 
 
 def _check_copies(path: Path) -> None:

@@ -12,6 +12,7 @@ from journal.aio import AsyncJournal, open_async
 from journal.app.application import App
 from journal.app.decorators import Effect
 from journal.app.handlers import Handler, Job
+from journal.app.options import Limit
 from journal.errors import (
     CommitFailedError,
     CompactedCursorError,
@@ -39,8 +40,10 @@ from journal.errors import (
     JournalReadonlyError,
     JournalUnavailableError,
     Key,
+    LimitExceededError,
     NotPerformed,
     OperationRefusedError,
+    RetryAfter,
     SequenceConflictError,
     UnsupportedFilesystemError,
     UnsupportedFormatError,
@@ -115,6 +118,8 @@ __all__ = [
     "JournalReadonlyError",
     "JournalUnavailableError",
     "Key",
+    "Limit",
+    "LimitExceededError",
     "Loaded",
     "LogEntry",
     "NotPerformed",
@@ -124,6 +129,7 @@ __all__ = [
     "Reducer",
     "Restored",
     "Retry",
+    "RetryAfter",
     "SavedCursor",
     "SequenceConflictError",
     "Settled",

@@ -20,6 +20,8 @@ VALUE_DEPTH_MAX: Final = 128
 """Levels of nesting in a value. Decoders are recursive."""
 TEXT_CHARS_MAX: Final = 2_000
 """Characters of an exception's text that are stored and logged."""
+TRACEBACK_CHARS_MAX: Final = 8_000
+"""Characters of a traceback that are stored and logged."""
 
 MAP_BYTES_DEFAULT: Final = 64 * 1024**3
 """The initial size of LMDB's map. It uses address space, not disk space."""

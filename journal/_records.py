@@ -1,7 +1,7 @@
 """The structs that stores persist.
 
 New fields go last and have a default. A type is never changed and a tag is never reused. Times are nanoseconds since the
-epoch. The structs hold only scalars, so they are exempt from garbage collection.
+epoch. The structs cannot be part of a reference cycle, so they are exempt from garbage collection.
 
 A record never contains its own position, because a server may assign it. `previous` is the position of the record that
 this one supersedes, 0 if there is none, or `PRECEDING`.
@@ -10,7 +10,7 @@ this one supersedes, 0 if there is none, or `PRECEDING`.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -193,6 +193,21 @@ class ReplicaRecord(Stored, frozen=True, tag=20):
     at: int
 
 
+JobStatus = Literal["pending", "running", "waiting", "parked", "completed", "cancelled"]
+UNFINISHED: Final[tuple[JobStatus, ...]] = ("pending", "running", "waiting", "parked")
+FINISHED: Final[tuple[JobStatus, ...]] = ("completed", "cancelled")
+STATUSES: Final = UNFINISHED + FINISHED
+
+WaitReason = Literal[
+    "sleep", "event", "job", "delay", "limit", "paused", "retry", "grace", "in-flight", "restored", "storage-error"
+]
+ParkReason = Literal[
+    "uncertain", "retries-exhausted", "failed", "conflict", "invalid-operation", "code-changed", "diverged"
+]
+CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch"]
+Labels = tuple[tuple[str, str], ...]
+
+
 class JobRecord(Stored, frozen=True, tag=7):
     """One change of a job, which holds the job's complete state.
 
@@ -203,12 +218,35 @@ class JobRecord(Stored, frozen=True, tag=7):
         failures: The attempts counted against the handler's `retry`.
         deaths: The consecutive executions whose process died.
         owner: The handle that is executing the job, or 0. A cancelled job keeps it until the execution ends.
-        due_at: When a worker may claim the job; 0 for at once; `None` if something else has to wake it.
+        due_at: The deadline of a wait; 0 if a pending job is ready; `None` if something else has to wake the job.
+        reason: A `WaitReason`, a `ParkReason`, or the text that was passed to `cancel`.
         result: The handler's return value, as JSON.
         effect: The encoded key of the effect because of which the job is waiting or parked.
-        wait: The name of the sleep or event that the job is waiting for.
+        wait: The name of the sleep, event or job that the job is waiting for.
         requires: The effects and steps that a worker needs to resume a `code-changed` job.
         actor: The operator who made this change, for the reason in `note`.
+        traceback: The traceback of `error`, if the handler's own code raised it.
+        worker: The host and the process of `owner`.
+        claim: For a job that was cancelled while it ran, the position of the claim of that execution.
+        is_isolated: Whether the job is running alone in its worker.
+        ready_at: When a ready job became due.
+        ready_after: A position that orders ready jobs with the same `ready_at`; 0 if the job is not ready.
+        assignee: The ID of the only worker that may claim a ready job, or 0.
+        is_new: Whether the job has never been claimed.
+        is_behind: Whether an earlier job with the same `order` has not ended.
+        is_unprepared: Whether the handler's `labels` or `priority` function has not succeeded for the job yet.
+        holds_order: Whether a finished job still holds back later jobs, because one of its effects may yet happen.
+        debounced_at: The submission time of the first job that this one replaced, or 0.
+        topics: The things whose change wakes the job. See `Topic`.
+        gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
+        needs: The counts of the limits that a delayed call or execution has to take together.
+        limited_since: When the job first waited for those limits, or 0.
+        counts: The counts of the handler's limits in which the execution holds a slot, under the number `permit`.
+        accepted: Replays need not reach the calls that started at or before this position.
+        has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
+        parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
+        root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent.
+        cancels_children: Whether the job's descendants still have to be cancelled.
     """
 
     handler: str
@@ -219,7 +257,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     submitted_at: int
     at: int
     previous: int = 0
-    status: str = "pending"
+    status: JobStatus = "pending"
     order: bytes | None = None
     generation: int = 0
     failures: int = 0
@@ -234,27 +272,66 @@ class JobRecord(Stored, frozen=True, tag=7):
     requires: tuple[str, ...] = ()
     actor: str | None = None
     note: str | None = None
+    traceback: str | None = None
+    worker: str | None = None
+    claim: int = 0
+    is_isolated: bool = False
+    ready_at: int = 0
+    ready_after: int = 0
+    assignee: int = 0
+    priority: int = 0
+    is_new: bool = False
+    is_behind: bool = False
+    is_unprepared: bool = False
+    holds_order: bool = False
+    debounced_at: int = 0
+    topics: tuple[bytes, ...] = ()
+    gather: bytes | None = None
+    needs: tuple[bytes, ...] = ()
+    limited_since: int = 0
+    counts: tuple[bytes, ...] = ()
+    permit: int = 0
+    accepted: int = 0
+    has_stalled: bool = False
+    labels: Labels = ()
+    parent: bytes = b""
+    parent_id: str = ""
+    root: int = 0
+    cancels_children: bool = False
 
 
 class CallRecord(Stored, frozen=True, tag=8):
-    """Links an effect, step or wait to the job that called it.
+    """Links a call to the job that made it.
 
     Attributes:
         job: The result of `job_key`; empty for a direct call.
-        kind: `effect`, `step` or `wait`.
-        key: The encoded key of the effect or step, or the encoded name of the wait.
+        kind: A `patch` is a call of `App.patched`. A `watch` notes that the job has waited for another job.
+        key: The encoded key of the effect or step, or the encoded name of any other call. For a `watch`, a `job_key`.
         is_keyed: Whether the function was declared with `key=`.
         arguments: An effect's arguments, as a JSON object.
-        generation: The `JobRecord.generation` in which `runs` and `failed_lookups` were counted.
+        generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
         pinned: `failed` or `uncertain` if the handler continued past that outcome. Replays then get the same outcome
             and `error`, even if an operator has resolved the effect since.
         has_excluded: Whether `arguments` is incomplete.
         resend: The position of the effect's event that an operator resolved with `resend`, or 0.
+        is_job_scoped: Whether the function was declared with `scope="job"`.
+        first: The position of the call's first record; 0 in that record.
+        age: Nanoseconds from the start of the execution that first made the call, until the call.
+        is_main: Whether the handler's own thread or task made the call. Format 3 did not record this.
+        cancelled_after: If the handler cancelled the call and went on, the execution's age at that moment; otherwise 0.
+        is_skipped: Whether the job went on without the call, which had not happened. It then counts as new again.
+        outcome: For a pinned call, the position of the outcome that the handler saw.
+        has_given_up: Whether a step has failed permanently, or has used up its attempts.
+        throttled_since: The time from which every attempt has raised `RetryAfter`, or 0.
+        traceback: The traceback of the failed attempt that this record reports.
+        sources: The topics that `wait_any`, `wait_all` or `Job.result` waits for.
+        answer: The final answer, or `None`. For `wait_for`, the position of the value; for `wait_any` and `wait_all`,
+            indexes into `sources`; for a `patch`, 0 or 1; for a `submit`, the epoch. It is empty after a timeout.
     """
 
     job: bytes
-    kind: str
+    kind: CallKind
     key: bytes
     name: str
     is_keyed: bool = False
@@ -265,14 +342,31 @@ class CallRecord(Stored, frozen=True, tag=8):
     runs: int = 0
     failed_lookups: int = 0
     due_at: int | None = None
-    pinned: str | None = None
+    pinned: Literal["failed", "uncertain"] | None = None
     error: str | None = None
     has_excluded: bool = False
     resend: int = 0
+    is_job_scoped: bool = False
+    first: int = 0
+    age: int = 0
+    is_main: bool | None = None
+    cancelled_after: int = 0
+    is_skipped: bool = False
+    outcome: int = 0
+    has_given_up: bool = False
+    throttled_since: int = 0
+    traceback: str | None = None
+    sources: tuple[bytes, ...] = ()
+    answer: tuple[int, ...] | None = None
 
 
 class EventRecord(Stored, frozen=True, tag=9):
-    """A value that was delivered to a job, as JSON, or `None` if the wait expired first."""
+    """A value that was delivered to a job, as JSON. It is `None` if a wait expired before a value without an ID came.
+
+    Attributes:
+        id: The sender's ID for the value, or `None`.
+        error: Why a wait rejected the value. The record then supersedes the delivery.
+    """
 
     job: bytes
     name: str
@@ -280,11 +374,107 @@ class EventRecord(Stored, frozen=True, tag=9):
     value: bytes | None
     actor: str | None = None
     note: str | None = None
+    id: str | None = None
+    previous: int = 0
+    error: str | None = None
 
 
-AppRecord = JobRecord | CallRecord | EventRecord
+class SubmissionRecord(Stored, frozen=True, tag=10):
+    """The delay and the parent of an operation's jobs. It is committed with the operation, if there is either.
+
+    Attributes:
+        number: The operation's place in its `submit_all`.
+        not_before: The end of the delay, or 0.
+        parent: As in `JobRecord`, like `parent_id` and `root`.
+    """
+
+    stream: str
+    epoch: int
+    op_id: str
+    at: int
+    number: int = 0
+    not_before: int = 0
+    parent: bytes = b""
+    parent_id: str = ""
+    root: int = 0
+
+
+class LabelRecord(Stored, frozen=True, tag=11):
+    """The labels of a job; empty after erasure. `at` is the time of the submission, and `number` breaks ties."""
+
+    handler: str
+    stream: str
+    epoch: int
+    op_id: str
+    at: int
+    number: int
+    labels: Labels
+
+
+class PauseRecord(Stored, frozen=True, tag=12):
+    """Pauses or resumes a handler or an effect, or retires a handler. `note` is the operator's reason."""
+
+    kind: Literal["handler", "effect"]
+    name: str
+    at: int
+    previous: int = 0
+    state: Literal["paused", "active", "retired"] = "active"
+    actor: str | None = None
+    note: str | None = None
+
+
+class ScheduleRecord(Stored, frozen=True, tag=13):
+    """The state of a schedule.
+
+    Attributes:
+        when: The cron expression, or the interval in seconds, of the app that last saved a different one.
+        since: When that happened.
+        last_tick: The time of the latest tick that was created or skipped, or 0.
+    """
+
+    name: str
+    when: str | int
+    timezone: str
+    since: int
+    at: int
+    previous: int = 0
+    last_tick: int = 0
+
+
+class LimitRecord(Stored, frozen=True, tag=14):
+    """The state of one *count*: a limit, or one `by` value of a limit.
+
+    Attributes:
+        count: The result of `count_key`.
+        concurrency: The bound of the last process that changed the count, or 0. So are `rate` and `period`.
+        starts: `(time, number of starts)` pairs for the latest starts, oldest first.
+        holders: `(owner, permit numbers)` pairs for the calls or executions that hold a slot.
+        reservations: `(job_key, expiry)` pairs for the jobs that were woken to use the count.
+        held_until: The end of a `RetryAfter`, or 0.
+        has_waiters: Whether jobs may be waiting for the count.
+        check_at: When a worker has to wake such jobs or remove expired entries.
+    """
+
+    count: bytes
+    at: int = 0
+    previous: int = 0
+    concurrency: int = 0
+    rate: int = 0
+    period: int = 0
+    starts: tuple[tuple[int, int], ...] = ()
+    holders: tuple[tuple[int, tuple[int, ...]], ...] = ()
+    reservations: tuple[tuple[bytes, int], ...] = ()
+    held_until: int = 0
+    has_waiters: bool = False
+    check_at: int | None = None
+
+
+AppRecord = (
+    JobRecord | CallRecord | EventRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
+)
 StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
 LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | AppRecord
+
 
 KINDS: Final[dict[type[LogRecord], str]] = {
     OperationRecord: "operation",
@@ -297,6 +487,11 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     JobRecord: "durability/job",
     CallRecord: "durability/call",
     EventRecord: "durability/event",
+    SubmissionRecord: "durability/submission",
+    LabelRecord: "durability/labels",
+    PauseRecord: "durability/pause",
+    ScheduleRecord: "durability/schedule",
+    LimitRecord: "durability/limit",
 }
 
 
@@ -313,6 +508,8 @@ def is_erased(record: LogRecord) -> bool:
     """Return whether a record's content was erased."""
     if isinstance(record, OperationRecord):
         return record.fingerprint.startswith(ERASED_PREFIX)
+    if isinstance(record, LabelRecord):
+        return not record.labels
     return getattr(record, CONTENT_FIELDS.get(type(record), ""), None) == ERASED
 
 
@@ -359,12 +556,14 @@ class RestoredRow(Stored, frozen=True):
     Attributes:
         incarnation: The ID of this restore, as 32 hexadecimal digits.
         confirmed_at: 0 until an operator confirms the restore.
+        confirmed_head: The last position of the log at the confirmation.
     """
 
     incarnation: str
     head: int
     at: int
     confirmed_at: int = 0
+    confirmed_head: int = 0
 
 
 class CursorRow(Stored, frozen=True):
@@ -383,7 +582,13 @@ class HandlerRow(Stored, frozen=True):
 
 
 class WorkerRow(Stored, frozen=True):
-    """A background worker. The row counts only while its owner is alive."""
+    """A background worker. The row counts only while its owner is alive.
+
+    Attributes:
+        opened_after: The last position of the log when the worker's process opened the app.
+        declared: The result of `declaration` for each of the app's effects and steps.
+        overdue: The `job_key` of each of its jobs that is past a `run_timeout`, or cancelled and still running.
+    """
 
     owner: int
     host: str
@@ -391,10 +596,17 @@ class WorkerRow(Stored, frozen=True):
     started_at: int
     concurrency: int
     handlers: tuple[str, ...]
+    opened_after: int = 0
+    declared: tuple[str, ...] = ()
+    overdue: tuple[bytes, ...] = ()
 
 
 class OutboxRow(Stored, frozen=True):
-    """An enqueued operation. `payload` is JSON, and `reason` is set if it was refused."""
+    """An enqueued operation. `payload` is JSON, and `reason` is set if it was refused.
+
+    `Handler.submit` adds the end of a delay as `not_before`, and the `labels` of its `handler`. If `event` is set, the
+    entry is not an operation, but a value with that name and `event_id` for the job of `handler` and `op_id`.
+    """
 
     stream: str
     op_id: str
@@ -402,6 +614,11 @@ class OutboxRow(Stored, frozen=True):
     at: int
     payload: bytes
     reason: str | None = None
+    not_before: int = 0
+    handler: str = ""
+    labels: Labels = ()
+    event: str | None = None
+    event_id: str | None = None
 
 
 class MoveRow(Stored, frozen=True):
@@ -426,12 +643,3 @@ class OwnerRow(Stored, frozen=True):
     boot: str
     namespace: int
     lock_inode: int
-
-
-UNFINISHED: Final = ("pending", "running", "waiting", "parked")
-
-
-FINISHED: Final = ("completed", "cancelled")
-
-
-STATUSES: Final = UNFINISHED + FINISHED

@@ -5,31 +5,35 @@ from the log by `index_keys`, so they can be verified and rebuilt. *Data rows*, 
 explicitly. A new feature adds tables and record types here, and no methods.
 """
 
+# ruff: noqa: PLC0414 - the names of `_packing` are part of this interface
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
-from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
+from journal._job_keys import JOB_TABLES, app_keys, name_key
+from journal._packing import (
+    DIGEST_BYTES as DIGEST_BYTES,
+    TIME_MAX as TIME_MAX,
+    digest as digest,
+    encode as encode,
+    pack_u64 as pack_u64,
+)
 from journal._records import (
     ACCEPTED,
     CLEARED,
-    ERASED,
-    FINISHED,
     INTENT,
     LATE,
     PRECEDING,
     RELEASED,
     VIA_RESOLVE,
+    VIA_RUN,
     AppRecord,
-    CallRecord,
     CompactionRecord,
     EffectEntry,
-    EventRecord,
     LogRecord,
     OperationRecord,
     ReplicaRecord,
@@ -56,27 +60,19 @@ DELETIONS: Final = b"\x04"  # stream -> DeletionRow
 PASSED: Final = b"\x05"  # position of an operation + key -> the encoded key of the effect that `recover` passed
 HANDLERS: Final = b"\x06"  # name -> HandlerRow
 WORKERS: Final = b"\x07"  # random ID -> WorkerRow
+EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> nothing of interest
+WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it
 OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
 REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
 
 # Index tables. Those that most commits touch sort last, so that they share a page with each other.
 STEPS: Final = b"\x20"  # key -> StepRecord
 PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncertain or cleared
-HELD: Final = b"\x22"  # handler + cause + operation -> JobRecord, if workers check whether the cause has ended
-BLOCKED: Final = b"\x23"  # digest of a key + job -> JobRecord, while it waits or is parked for that effect
-LOOKUPS: Final = b"\x24"  # effect name + due time + digest of the call -> CallRecord, if workers check the effect
-EVENTS: Final = b"\x25"  # job + name -> EventRecord
-ORDER_GROUPS: Final = b"\x26"  # handler + order + operation -> JobRecord, while it blocks later jobs with that order
-DUE: Final = b"\x27"  # handler + due time + operation -> JobRecord
-JOB_STATUSES: Final = b"\x28"  # status + handler + operation -> JobRecord
-JOBS: Final = b"\x29"  # job -> its last JobRecord
-CLAIMS: Final = b"\x2a"  # job -> JobRecord, while it has an owner
-FINISH_TIMES: Final = b"\x2b"  # TIME_MAX minus the time + job -> JobRecord; the most recently finished job is first
-CALLS: Final = b"\x2c"  # job + digest of kind and key -> CallRecord
-CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect or step
+# The tables 0x22 to 0x2d and 0x31 to 0x3e are those of `_job_keys`.
 UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
 LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
+LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late success that has not been applied or acknowledged
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord
 EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
@@ -92,24 +88,16 @@ DATA_TABLES: Final = {
     PASSED: "passed",
     HANDLERS: "handlers",
     WORKERS: "workers",
+    EFFECT_NAMES: "effect_names",
+    WATCHED: "watched",
     OUTBOX: "outbox",
     REFUSED: "refused",
 }
 INDEX_TABLES: Final = {
     STEPS: "steps",
     PHASES: "phases",
-    HELD: "held",
-    BLOCKED: "blocked",
-    LOOKUPS: "lookups",
-    EVENTS: "events",
-    ORDER_GROUPS: "queues",
-    DUE: "due",
-    FINISH_TIMES: "finish_times",
-    JOB_STATUSES: "job_statuses",
-    JOBS: "jobs",
-    CLAIMS: "claims",
-    CALLS: "calls",
-    CALLERS: "callers",
+    **JOB_TABLES,
+    LATE_SUCCESSES: "late_successes",
     UNRESOLVED: "unresolved",
     LATE_OUTCOMES: "late_outcomes",
     EFFECTS: "effects",
@@ -125,17 +113,12 @@ RESTORED_KEY: Final = META + b"restored"
 MISSING: Final = "it is missing from the log"
 """The `problem` of a row whose record does not exist."""
 
-TIME_MAX: Final = (1 << 64) - 1
-DIGEST_BYTES: Final = 16
 NAME_BYTES_MAX: Final = 480
 """The longest name that a row key holds in full. With a digest and a short prefix it fits LMDB's limit of 511 bytes."""
 PAGE_RECORDS: Final = 256
 """Records per read while iterating. Reads are short because an old snapshot keeps freed space from being reused."""
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 """A read stops early after this many bytes, so that large records do not accumulate in memory."""
-
-pack_u64: Final = struct.Struct(">Q").pack
-encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class Row(msgspec.Struct, Generic[Record_co], frozen=True, gc=False):
@@ -364,7 +347,10 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         if phase is ACCEPTED:
             return (EFFECTS + name,)
         if phase is LATE:
-            return (LATE_OUTCOMES + digest(record.key) + encode((record.owner, record.attempts, record.first_at)),)
+            attempt = digest(record.key) + encode((record.owner, record.attempts, record.first_at))
+            if record.reason == ACCEPTED.label and record.via is VIA_RUN:
+                return LATE_OUTCOMES + attempt, LATE_SUCCESSES + attempt
+            return (LATE_OUTCOMES + attempt,)
         keys = (EFFECTS + name, PHASES + bytes([phase]) + name)
         is_final = phase is CLEARED or record.via is VIA_RESOLVE or record.reason == "permanent"
         return keys if is_final else (*keys, UNRESOLVED + name)
@@ -377,63 +363,8 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     if isinstance(record, ReplicaRecord):
         return (replica_key(record.stream, record.replica),)
     if isinstance(record, AppRecord):
-        return tuple(_app_keys(record))
+        return app_keys(record)
     return () if record.key is None else (PRUNED + record.key,)
-
-
-def _app_keys(record: AppRecord) -> Iterator[bytes]:
-    """Yield the index keys, starting with the one that all versions of the record share."""
-    if isinstance(record, EventRecord):
-        yield event_key(record.job, record.name)
-    elif isinstance(record, CallRecord):
-        callee = callee_key(record.kind, record.key)
-        if record.job:
-            yield CALLS + record.job + callee
-        if record.kind != "wait":
-            yield CALLERS + callee + record.job
-            if record.due_at is not None:
-                yield LOOKUPS + name_key(record.name) + pack_u64(record.due_at) + digest(callee + record.job)
-    else:
-        handler, operation = name_key(record.handler), pack_u64(record.operation)
-        job, is_finished = operation + handler, record.status in FINISHED
-        yield JOBS + job
-        yield JOB_STATUSES + name_key(record.status) + handler + operation
-        if record.owner:
-            yield CLAIMS + job
-        if record.due_at is not None:
-            yield DUE + handler + pack_u64(record.due_at) + operation
-        if record.order and (record.owner or not is_finished):
-            yield ORDER_GROUPS + handler + record.order + operation
-        if record.effect:
-            yield BLOCKED + digest(record.effect) + job
-        if is_finished:
-            if record.result != ERASED:
-                yield FINISH_TIMES + pack_u64(TIME_MAX - record.at) + job
-        elif record.reason in ("code-changed", "in-flight", "restored"):
-            yield HELD + handler + b"\x00" + digest(encode((record.effect, record.requires))) + operation
-        elif record.reason == "invalid-operation" and record.order is not None:
-            yield HELD + handler + b"\x01" + operation
-
-
-def name_key(name: str) -> bytes:
-    """Encode a name of up to 255 bytes so that it is not a prefix of another."""
-    encoded = name.encode()
-    return b"%c%b" % (len(encoded), encoded)
-
-
-def job_key(handler: str, operation: int) -> bytes:
-    """Return the part of a row key that identifies a job."""
-    return pack_u64(operation) + name_key(handler)
-
-
-def callee_key(kind: str, encoded_key: bytes) -> bytes:
-    """Return the part of a row key that identifies an effect, step or wait."""
-    return digest(kind.encode() + encoded_key)
-
-
-def event_key(job: bytes, name: str) -> bytes:
-    """Return the key of a job's event in `EVENTS`."""
-    return EVENTS + shorten(job + name.encode())
 
 
 def superseded(position: int, record: LogRecord) -> int:
@@ -456,11 +387,6 @@ def replica_key(stream: str, replica: str) -> bytes:
 def shorten(name: bytes) -> bytes:
     """Return a name that fits into a row key. Long names with a common prefix do not keep their order."""
     return name if len(name) <= NAME_BYTES_MAX else name[:NAME_BYTES_MAX] + digest(name)
-
-
-def digest(data: bytes) -> bytes:
-    """Return the first 16 bytes of the SHA-256 hash, which PostgreSQL can compute too."""
-    return sha256(data).digest()[:DIGEST_BYTES]
 
 
 def chain(link: bytes, position: int, record: LogRecord) -> bytes:

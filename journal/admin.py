@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from datetime import timedelta
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 from uuid import UUID
 
 from journal._codec.keys import check_name
-from journal._core.jobs import changes, waits
-from journal._core.jobs.reading import find_job_at
+from journal._core.jobs import changes, children as descendants, messages, pauses
+from journal._core.jobs.reading import Find, JobName, find_job_at
 from journal._core.maintenance import erasure, monitoring, resolution
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_int, check_reason, nanoseconds
@@ -24,13 +24,24 @@ from journal.values import (
     JobDetail,
     JobPage,
     LogEntry,
+    Pause,
     Status,
     Uncertain,
     WorkerInfo,
 )
 from recovery.retry import to_seconds
 
-__all__ = ["Activity", "Admin", "EffectDetail", "HandlerStatus", "JobDetail", "JobPage", "Status", "WorkerInfo"]
+__all__ = [
+    "Activity",
+    "Admin",
+    "EffectDetail",
+    "HandlerStatus",
+    "JobDetail",
+    "JobPage",
+    "Pause",
+    "Status",
+    "WorkerInfo",
+]
 
 T = TypeVar("T")
 
@@ -120,18 +131,56 @@ class Admin:
         return monitoring.activity(self._ctx.store, self._ctx.now(), span, check_int(points, "points", 1))
 
     def retry(
-        self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
+        self,
+        handler: str,
+        id: str | UUID,
+        *,
+        actor: str,
+        reason: str,
+        accept_changes: bool = False,
+        expected_position: int | None = None,
     ) -> bool:
         """Resume a parked job, like `Job.retry`. Return `False` if the job is not parked."""
-        steps = changes.retry(self._ctx, _finder(handler, id, expected_position), actor=actor, note=reason)
+        check_bool(accept_changes, "accept_changes")
+        find = _finder(handler, id, expected_position)
+        steps = changes.retry(self._ctx, find, accept_changes=accept_changes, actor=actor, note=reason)
         return self._act("retry", steps, actor, reason, handler=handler, op_id=str(id))
 
     def cancel(
-        self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
+        self,
+        handler: str,
+        id: str | UUID,
+        *,
+        actor: str,
+        reason: str,
+        children: bool = False,
+        expected_position: int | None = None,
     ) -> bool:
-        """Cancel a job, like `Job.cancel`. Return `False` if the job has already finished."""
-        steps = changes.cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
+        """Cancel a job, like `Job.cancel`. Return `False` if there was nothing to cancel."""
+        check_bool(children, "children")
+        cancel = descendants.cancel_with_children if children else changes.cancel
+        steps = cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
+
+    def pause(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
+        """Stop the executions of a handler, or the attempts of an effect, from starting in any process.
+
+        Those that are running finish, and submissions and lookups continue. The jobs of a paused handler keep their
+        status. A job that needs a paused effect waits with the reason `paused`.
+
+        Returns:
+            `False` if it was already paused.
+
+        Raises:
+            ValueError: No app has saved a handler or an effect with this name.
+        """
+        steps = pauses.set_paused(self._ctx, kind, name, is_paused=True, actor=actor, note=reason)
+        return self._act("pause", steps, actor, reason, target=f"{kind} {name}")
+
+    def resume(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
+        """End a `pause`. Return `False` if there was none."""
+        steps = pauses.set_paused(self._ctx, kind, name, is_paused=False, actor=actor, note=reason)
+        return self._act("resume", steps, actor, reason, target=f"{kind} {name}")
 
     def deliver(
         self,
@@ -142,13 +191,15 @@ class Admin:
         *,
         actor: str,
         reason: str,
+        event_id: str | UUID | None = None,
         expected_position: int | None = None,
     ) -> bool:
-        """Deliver a value to a job's `wait_for`, like `Job.deliver`.
+        """Deliver a value to a job's `wait_for`, like `Job.deliver`, whose `id` is `event_id` here.
 
         Return `False` if a different value was delivered first, the wait has expired or the job has finished.
         """
-        steps = waits.deliver(self._ctx, _finder(handler, id, expected_position), name, value, actor=actor, note=reason)
+        event = messages.new_event(self._ctx, name, value, event_id, actor=actor, note=reason)
+        steps = messages.deliver(self._ctx, _finder(handler, id, expected_position), event)
         return self._act("deliver", steps, actor, reason, handler=handler, op_id=str(id), wait=name)
 
     def resolve(
@@ -174,14 +225,12 @@ class Admin:
 
         Raises:
             EffectConflictError: The effect is unknown, accepted or not at `expected_position`; or `resend` needs
-                arguments that were excluded, erased or never stored. Unlike `Journal.resolve`, this also rejects
-                `NotPerformed` if an attempt returned a result that could not be stored or that arrived late.
-            EffectInFlightError: The outcome is `NotPerformed`, and the effect is running.
+                arguments that were excluded, erased or never stored; or the outcome is `NotPerformed`, but an attempt
+                returned a result that could not be stored or that arrived late.
+            EffectInFlightError: The outcome is `NotPerformed`, and the effect's attempt has not ended.
             ValueError: `resend` is combined with another outcome.
         """
         check_bool(resend, "resend")
-        if isinstance(outcome, NotPerformed):
-            resolution.reject_known_success(self._ctx.store, key)
         if expected_position is None:
             expected_position = record.position if (record := self.journal.record(key)) else 0
         steps = resolution.resolve(self._ctx, key, outcome, expected_position, f"{reason} (by {actor})", resend=resend)
@@ -245,12 +294,7 @@ def _check_id(op_id: object) -> str:
     return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
 
 
-def _finder(handler: str, op_id: object, position: int | None, *, retired: bool = False) -> changes.Find:
+def _finder(handler: str, op_id: object, position: int | None, *, retired: bool = False) -> Find:
     position = None if position is None else check_int(position, "expected_position")
-    return partial(
-        find_job_at,
-        handler=check_name(handler, "handler", STREAM_BYTES_MAX),
-        op_id=_check_id(op_id),
-        position=position,
-        retired=retired,
-    )
+    name = JobName(check_name(handler, "handler", STREAM_BYTES_MAX), _check_id(op_id))
+    return partial(find_job_at, name=name, position=position, retired=retired)

@@ -189,7 +189,8 @@ class AsyncJournal(JournalBase):
 
         See `Journal.enqueue`. `connection` is an asyncio connection or session of psycopg or SQLAlchemy.
         """
-        await self._handle.enqueue_async(connection, stream, (op_id, operation), actor)
+        entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
+        await self._handle.enqueue_async(connection, [entry])
 
     async def drain(self) -> int:
         """Append the enqueued operations, and return how many were new. See `Journal.drain`."""

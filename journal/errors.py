@@ -7,17 +7,25 @@ stores their values in `args` so that it can be pickled. Misuse of the API raise
 from __future__ import annotations
 
 import re
+import traceback
 from collections.abc import Callable
-from typing import Any, Final
+from datetime import timedelta
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from journal._limits import TEXT_CHARS_MAX
+from journal._limits import TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
 
 Key = str | UUID | tuple[str | int | UUID, ...]
 """An effect's identity: a string, or a non-empty tuple of strings and integers.
 
 A `UUID` is treated as its string form.
 """
+
+E = TypeVar("E", bound=BaseException)
+
+_MISUSE: Final = "_journal_misuse"
+_LIBRARY_DIRECTORY: Final = __file__.removesuffix("errors.py")
+_CHAINED_ERRORS_MAX: Final = 20
 
 StoredKey = str | tuple[str | int, ...]
 """A key as the journal returns it, with each `UUID` converted to a string."""
@@ -33,6 +41,31 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
     def __init__(self, *why: object) -> None:
         super().__init__(*why)
         self.why = _safe_str(why[0]) if why else ""
+
+
+class RetryAfter(NotPerformed):
+    """Raised by an `App`'s effect, step or lookup if the recipient has refused a request and asks for a pause.
+
+    The call uses no attempt, and is tried again after `delay`. Until then, no process starts a call that shares one of
+    the function's limits, or any call of the function if it has no limits. From a lookup, it proves nothing.
+
+    Args:
+        delay: Seconds or a `timedelta`. It is kept between a second and a day.
+
+    Raises:
+        TypeError: `delay` is not a duration.
+    """
+
+    def __init__(self, delay: float | timedelta) -> None:
+        seconds: object = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not isinstance(seconds, int | float) or isinstance(seconds, bool):
+            raise TypeError(f"delay must be a number of seconds or a timedelta, not {delay!r}")
+        super().__init__(delay)
+        self.delay: float = max(1, min(seconds, 86_400))
+        self.why = str(self)
+
+    def __str__(self) -> str:
+        return f"the recipient asked to retry after {self.delay:g} s"
 
 
 class JournalError(Exception):
@@ -231,7 +264,7 @@ class EffectUnresolvedError(_EffectError):
         retry_at: When the grace period ends, in nanoseconds since the epoch, if known.
     """
 
-    def __init__(  # noqa: PLR0917 - pickle passes the arguments by position
+    def __init__(
         self,
         key: Key,
         reason: str,
@@ -264,15 +297,33 @@ class EffectFailedError(_EffectError):
 
     `has_happened` is true if `run` succeeded after the effect had been recorded as failed. Resolve such an effect as
     accepted, because the next call would repeat it.
+
+    In a job, it reports an effect or step that has failed for good, and `is_final` is true. It is the same in every
+    execution, so it has no `record` and no `__cause__`. To act on the details of a failure, catch the exception inside
+    the effect and return a value.
+
+    Attributes:
+        reason: The exception that the function raised, as `Type: text`.
     """
 
-    def __init__(self, key: Key, reason: str, record: Any = None, has_happened: bool = False) -> None:
-        super().__init__(key, reason, record, has_happened)
+    def __init__(
+        self, key: Key, reason: str, record: Any = None, has_happened: bool = False, is_final: bool = False
+    ) -> None:
+        super().__init__(key, reason, record, has_happened, is_final)
+        self.is_final = is_final
         self.reason = reason
         self.record = record
         self.has_happened = has_happened
 
+    @property
+    def error_type(self) -> str | None:
+        """The name of the class that the function raised, such as `"CardError"`, or `None` if that is unknown."""
+        name = (self.reason or "").partition(":")[0]
+        return name if name.isidentifier() else None
+
     def __str__(self) -> str:
+        if self.is_final:
+            return f"{self.key!r} failed: {self.reason}"
         if self.has_happened:
             return (
                 f"effect {self.key!r} succeeded after it was recorded as failed ({self.reason}); "
@@ -319,18 +370,29 @@ class EffectPrunedError(_EffectError):
 
 
 class EffectInFlightError(_EffectError):
-    """Raised when the effect is still running in this or another process. `host` is set only on PostgreSQL."""
+    """Raised when the effect is still running in this or another process. `host` is set only on PostgreSQL.
 
-    def __init__(self, key: Key, pid: int, record: Any = None, host: str | None = None) -> None:
-        super().__init__(key, pid, record, host)
+    `silent_owner` is set if that process sends no heartbeats, but may still run. It is an ID for `journal owners`.
+    """
+
+    def __init__(
+        self, key: Key, pid: int, record: Any = None, host: str | None = None, silent_owner: str | None = None
+    ) -> None:
+        super().__init__(key, pid, record, host, silent_owner)
         self.host = host
         self.pid = pid
         self.record = record
+        self.silent_owner = silent_owner
 
     def __str__(self) -> str:
-        host = f" on {self.host}" if self.host else ""
+        process = f"process {self.pid} on {self.host}" if self.host else f"process {self.pid}"
+        if self.silent_owner:
+            return (
+                f"effect {self.key!r} may still be in flight in {process}, which sends no heartbeats; make sure that "
+                f"the process has ended, and declare that with `journal owners retire {self.silent_owner}`"
+            )
         return (
-            f"effect {self.key!r} is in flight in process {self.pid}{host}; "
+            f"effect {self.key!r} is in flight in {process}; "
             "call again after it finishes, from outside its own run or reconcile"
         )
 
@@ -345,6 +407,26 @@ class EffectUncertainError(_EffectError):
     def __str__(self) -> str:
         cause = f" after {self.record.error}" if self.record and self.record.error else ""
         return f"effect {self.key!r} is uncertain{cause}: {'; '.join(map(str, _UNRESOLVED['uncertain']))}"
+
+
+class LimitExceededError(JournalError):
+    """Raised by a call outside a job that a limit, a `RetryAfter` or a pause has delayed for `wait_timeout`.
+
+    Attributes:
+        name: The name of the limit. For a function without limits and for a pause, it is that of the function.
+        retry_at: When there may be room, in nanoseconds since the epoch, or `None` if that is unknown.
+    """
+
+    def __init__(self, name: str, retry_at: int | None = None) -> None:
+        super().__init__(name, retry_at)
+        self.name = name
+        self.retry_at = retry_at
+
+    def __str__(self) -> str:
+        return (
+            f"{self.name!r} is at its limit or paused, so the call did not start; "
+            "call again later, or make the call in a job, which waits for as long as it takes"
+        )
 
 
 class WaitTimeoutError(JournalError):
@@ -554,6 +636,9 @@ class CommitFailedError(_HandleError):
         return f"cannot commit to journal {self.path!r}: {self.reason}; check the disk and open the journal again"
 
 
+_CHECK_THE_SERVER: Final = "check the server, then retry"
+
+
 class JournalUnavailableError(_HandleError):
     """Raised when the PostgreSQL server cannot be reached or used. The journal reconnects on its next call.
 
@@ -564,12 +649,17 @@ class JournalUnavailableError(_HandleError):
     """
 
     def __init__(
-        self, path: str, reason: str, may_have_committed: bool = False, advice: str = "check the server, then retry"
+        self, path: str, reason: str, may_have_committed: bool = False, advice: str = _CHECK_THE_SERVER
     ) -> None:
         super().__init__(path, reason, may_have_committed, advice)
         self.reason = reason
         self.may_have_committed = may_have_committed
         self.advice = advice
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the cause can end by itself, unlike a wrong setting of the server or a move."""
+        return self.advice == _CHECK_THE_SERVER
 
     def __str__(self) -> str:
         result = "the write may have been committed; " if self.may_have_committed else ""
@@ -594,6 +684,51 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
             text = ""
     # Truncate last, because the patterns might not match a truncated credential.
     return (f"{name}: {text}" if text else name).encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
+
+
+def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
+    """Format an exception with its frames and its causes, in Python's layout, for a record or a log event.
+
+    Each message is an `error_text`. Source lines, local values and the frames of this library are left out. Beyond
+    `TRACEBACK_CHARS_MAX` characters, the middle is cut.
+    """
+    text = "\n".join(_format_chain(error, redact, set())).encode("utf-8", "backslashreplace").decode()
+    if len(text) <= TRACEBACK_CHARS_MAX:
+        return text
+    cut = "\n  [...]\n"
+    half = (TRACEBACK_CHARS_MAX - len(cut)) // 2
+    return text[:half] + cut + text[-half:]
+
+
+def _format_chain(error: BaseException, redact: Callable[[str], str] | None, seen: set[int]) -> list[str]:
+    if id(error) in seen or len(seen) >= _CHAINED_ERRORS_MAX:
+        return []
+    seen.add(id(error))
+    lines = []
+    context = None if error.__suppress_context__ else error.__context__
+    if error.__cause__ is not None and (earlier := _format_chain(error.__cause__, redact, seen)):
+        lines += [*earlier, "", "The above exception was the direct cause of the following exception:", ""]
+    elif isinstance(context, Exception) and (earlier := _format_chain(context, redact, seen)):
+        lines += [*earlier, "", "During handling of the above exception, another exception occurred:", ""]
+    lines.append("Traceback (most recent call last):")
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if not frame.f_code.co_filename.startswith(_LIBRARY_DIRECTORY):
+            lines.append(f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}')
+    lines.append(error_text(error, redact))
+    for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+        lines += [f"  | {line}" for line in _format_chain(member, redact, seen)]
+    return lines
+
+
+def mark_misuse(error: E) -> E:
+    """Mark an exception as a misuse of this library that no retry can cure, and return it. It parks a job at once."""
+    vars(error)[_MISUSE] = True
+    return error
+
+
+def is_misuse(error: BaseException) -> bool:
+    """Return whether `mark_misuse` was called for an exception."""
+    return _MISUSE in vars(error)
 
 
 _ASSIGNMENT: Final = r"""(?:\\?["'])?[ ]?[=:][ ]*+"""

@@ -214,7 +214,8 @@ class Journal(JournalBase):
             InvalidOperationError: The operation cannot be stored.
         """
         self._check_caller()
-        self._handle.enqueue(connection, stream, (op_id, operation), actor)
+        entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
+        self._handle.enqueue(connection, [entry])
 
     def drain(self) -> int:
         """Append the operations that `enqueue` put in the outbox, and return how many were new.

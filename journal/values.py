@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, NoReturn, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -260,17 +260,21 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         status: `pending`, `running`, `waiting`, `parked`, `completed` or `cancelled`.
-        reason: If parked: `uncertain`, `retries-exhausted`, `failed`, `conflict`, `invalid-operation` or `code-changed`.
-            If waiting: `sleep`, `event`, `retry`, `grace`, `in-flight`, `restored` or `storage-error`.
+        reason: If parked: `uncertain`, `retries-exhausted`, `failed`, `conflict`, `invalid-operation`, `code-changed`
+            or `diverged`. If waiting: `sleep`, `event`, `job`, `delay`, `limit`, `paused`, `retry`, `grace`, `in-flight`,
+            `restored` or `storage-error`. If pending: `limit` while the handler's limit for its `by` value is full.
             If cancelled: the argument of `cancel`. After erasure: `erased`.
         error: The exception that stopped the last execution, as `Type: text`.
         result: The return value of a completed job. It is plain JSON if the handler's type is unknown or has changed.
         due_at: When a waiting job resumes, if that depends on the time.
         key: The key of the effect on which the job is waiting or parked.
-        wait: The name of the sleep or event that the job is waiting for.
+        wait: The name of the sleep, event or limit that the job is waiting for. For a job, it is `<handler>/<id>`.
         failures: The attempts counted against the handler's `retry`.
         operation_position: The position of the job's operation.
         position: The position of the job's last record, or 0 if it has none yet.
+        labels: The result of the handler's `labels` function.
+        parent: The handler and the ID of the job that submitted this one, or `None`.
+        worker: `<host>:<process ID>` while the job is running, and otherwise `None`.
     """
 
     handler: str
@@ -289,6 +293,9 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
     updated_at: int
     operation_position: int
     position: int
+    labels: dict[str, str] = {}
+    parent: tuple[str, str] | None = None
+    worker: str | None = None
 
 
 class JobPage(msgspec.Struct, _Response, frozen=True):
@@ -354,11 +361,22 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
     handlers: tuple[str, ...]
 
 
+class Pause(msgspec.Struct, _Response, frozen=True):
+    """A handler or an effect that the operator `actor` paused at time `at`."""
+
+    kind: Literal["handler", "effect"]
+    name: str
+    at: int
+    actor: str | None
+    reason: str | None
+
+
 class Status(msgspec.Struct, _Response, frozen=True):
     """The unfinished work of a journal at time `at`.
 
     Attributes:
-        needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `refused` and `restore_unconfirmed` is set.
+        needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `duplicates`, `refused` and
+            `restore_unconfirmed` is set.
         pending: The backlog: jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         backlog_seconds: How long the oldest pending or overdue job, or outbox entry, has waited, or 0.
         uncertain: Effects with an uncertain outcome that no operator has resolved.
@@ -368,6 +386,9 @@ class Status(msgspec.Struct, _Response, frozen=True):
         outbox: Outbox entries that wait to be appended.
         outbox_seconds: How long the oldest outbox entry has waited, or 0.
         refused: Outbox entries that could not be appended.
+        overdue: Running jobs that are past a `run_timeout`, or were cancelled, and cannot be interrupted.
+        duplicates: At-most-once effects that ran again before an earlier attempt reported its success, and that no
+            operator has acknowledged.
     """
 
     at: int
@@ -386,6 +407,9 @@ class Status(msgspec.Struct, _Response, frozen=True):
     restore_unconfirmed: bool
     handlers: list[HandlerStatus]
     workers: list[WorkerInfo]
+    overdue: int = 0
+    duplicates: int = 0
+    pauses: list[Pause] = []
 
 
 class Activity(msgspec.Struct, _Response, frozen=True):
@@ -431,12 +455,22 @@ class Restored(msgspec.Struct, _Response, frozen=True):
     confirmed_at: int | None
 
 
-class Finding(msgspec.Struct, _Response, frozen=True):
-    """A problem found by `verify`. `position` is `None` if the problem does not concern a single record."""
+class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_omit_defaults=True):
+    """A problem found by `verify`, `App.check` or `App.audit`.
+
+    Attributes:
+        table: The part of the journal that has the problem, such as `log`, `jobs`, `handlers` or `effects`.
+        position: The position of the record, or `None` if the problem does not concern a single one.
+        kind: For a job, the reason with which it would be parked, or `raised`.
+        handler: The handler that has the problem, or whose job with the ID `id` has it.
+    """
 
     table: str
     position: int | None
     problem: str
+    kind: str | None = None
+    handler: str | None = None
+    id: str | None = None
 
 
 class OutboxEntry(msgspec.Struct, _Response, frozen=True):

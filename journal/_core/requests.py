@@ -10,13 +10,15 @@ Besides the requests below, a generator yields a `Write` or a `Decision` to comm
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from journal._codec.payloads import Codec
-from journal._records import EffectEntry, Guarantee
-from journal._store import Store
+from journal._records import EffectEntry, Guarantee, OutboxRow
+from journal._store import Basis, Decision, Reader, Store, Write
 from journal.errors import Key
 
 T = TypeVar("T")
@@ -36,6 +38,8 @@ class Context(msgspec.Struct, kw_only=True):
         drains_outbox: Whether the handle is writable and its outbox can have entries.
         unrecorded: By encoded key, the `RELEASED` events whose commit failed. This handle acts as if they were stored.
         unsent: `(intent, event that ends it)` pairs to commit once the server is available, keyed by `id(pair)`.
+        postponed: Other decisions whose commit failed and has to be repeated, keyed by `id(decision)`.
+        deliver: Returns the write that delivers an outbox entry's value to a job, at a time.
         polling: Lets calls of `wait` share one poll of a remote store. The entry "poller" identifies the call that
             polls, and "head" is the last position that it read.
     """
@@ -51,21 +55,34 @@ class Context(msgspec.Struct, kw_only=True):
     drains_outbox: bool = False
     unrecorded: dict[bytes, EffectEntry] = {}
     unsent: dict[int, tuple[EffectEntry, EffectEntry]] = {}
+    postponed: dict[int, Decision] = {}
+    deliver: Callable[[Reader, OutboxRow, int], Write]
     polling: dict[str, Any] = {}
 
 
 class Read(msgspec.Struct, frozen=True):
-    """Call `function(store)` and send its result. Set `is_long` to keep a slow read off the event loop."""
+    """Call `function(store)` and send its result. Set `is_long` to keep a slow read off the event loop.
+
+    With a `basis`, the function gets the `Reader` of `Store.unconfirmed` instead. Its result must not reach the user.
+    """
 
     function: Callable[[Store], Any]
     is_long: bool = False
+    basis: Basis | None = None
+
+
+class Together(msgspec.Struct, frozen=True):
+    """Commit independent writes at once. Send a list with the `Receipt`, `Conflict` or exception of each."""
+
+    writes: list[Write | Decision]
 
 
 class Run(msgspec.Struct, frozen=True, gc=False):
-    """Call an effect's `run` or a step's `body`. Cancelling the caller does not cancel it."""
+    """Call an effect's `run` or a step's `body`. Cancelling the caller cancels a coroutine only if `may_cancel()`."""
 
     function: Callable[[], Any]
     intent: EffectEntry | None = None
+    may_cancel: Callable[[], bool] | None = None
 
 
 class Reconcile(msgspec.Struct, frozen=True):
@@ -119,6 +136,30 @@ class Pause(msgspec.Struct, frozen=True):
     interval_seconds: float = 0.02
 
 
+class Sleeper(msgspec.Struct, eq=False):
+    """Lets any thread end the `Block` of a generator, even before it has begun. The driver sets `notify`."""
+
+    is_woken: bool = False
+    notify: Callable[[], None] | None = None
+
+    def wake(self) -> None:
+        """End the current `Block`, or the next one."""
+        self.is_woken = True
+        if (notify := self.notify) is not None:
+            notify()
+
+
+class Block(msgspec.Struct, frozen=True):
+    """Sleep until `sleeper` is woken, or for at most `seconds`. It may end early for no reason."""
+
+    sleeper: Sleeper
+    seconds: float | None = None
+
+
+class LetTasksRun(msgspec.Struct, frozen=True):
+    """On an event loop, let the other tasks react to what has just happened."""
+
+
 class Log(msgspec.Struct, frozen=True):
     """Log an event. Committed records are logged without this."""
 
@@ -163,3 +204,32 @@ class CallbackExit(BaseException):
     def __init__(self, error: BaseException) -> None:
         super().__init__(error)
         self.error = error
+
+
+def unconfirmed(steps: Steps[T]) -> Steps[T]:
+    """Run a generator whose reads only choose its writes, so that a remote store need not flush for them.
+
+    Each write conflicts if the log has lost anything that an earlier read saw. See `Store.unconfirmed`.
+    """
+    basis: Basis = set()
+
+    def decide(decision: Decision, reader: Reader, cache: dict[Any, Any]) -> Write:
+        return replace(decision.decide(reader, cache), basis=basis.copy())
+
+    try:
+        request = next(steps)
+        while True:
+            if type(request) is Read:
+                request = replace(request, basis=basis)
+            elif type(request) is Write:
+                request = replace(request, basis=basis.copy())
+            elif type(request) is Decision:
+                request = Decision(partial(decide, request))
+            try:
+                answer = yield request
+            except BaseException as error:  # noqa: BLE001 - handled by the generator
+                request = steps.throw(error)
+            else:
+                request = steps.send(answer)
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]  # the generator's T

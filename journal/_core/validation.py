@@ -6,14 +6,14 @@ import functools
 import inspect
 import math
 from collections.abc import Iterable
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
 from typing import Any, Final
 
 from journal._codec.keys import check_name
 from journal._limits import REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import NotPerformed
-from recovery.retry import Duration
+from recovery.retry import Duration, to_seconds
 
 
 def check_stream(stream: Any) -> str:
@@ -124,6 +124,7 @@ def describe_mistake(name: str, value: Any) -> str | None:
     return None
 
 
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _DURATION_NS_MAX: Final = 1 << 61
 """About 73 years. Longer durations are cut to this, so that a deadline fits into 64 bits."""
 
@@ -133,3 +134,13 @@ def nanoseconds(duration: Duration) -> int:
     if isinstance(duration, timedelta):
         duration = duration.total_seconds()
     return math.ceil(min(duration * 1_000_000_000, _DURATION_NS_MAX))
+
+
+def to_deadline(value: Any, name: str, now: int) -> int:
+    """Return the time that a duration from `now` or an aware `datetime` denotes, in nanoseconds since the epoch."""
+    if not isinstance(value, datetime):
+        return now + nanoseconds(to_seconds(value, name))
+    if value.utcoffset() is None:
+        raise ValueError(f"{name} must be a datetime with a time zone, not {value!r}; add one, such as tzinfo=UTC")
+    at = (value - _EPOCH) // timedelta(microseconds=1) * 1_000
+    return min(max(at, 0), now + _DURATION_NS_MAX)

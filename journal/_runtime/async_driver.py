@@ -29,6 +29,8 @@ from journal.errors import JournalClosedError, JournalError
 
 T = TypeVar("T")
 
+_REACTION_ITERATIONS: Final = 12
+"""Iterations of the event loop in which an outcome passes through several layers of `wait`, `gather` and queues."""
 _CANCEL_SECONDS: Final = 1.0
 """How long a coroutine gets to finish after it was asked to stop."""
 
@@ -102,6 +104,7 @@ class AsyncDriver(Driver, kw_only=True):
         thread_call: The plain `run` or `body` that is running.
         withdrawable: The queued write that a cancellation may withdraw.
         is_waiting: Whether the task may be cancelled now without losing anything.
+        may_cancel: That of the `Run` in progress.
         has_acted: Whether the generator has written or reconciled while it had a key locked.
         has_result: Whether the next write records the result of a callback.
     """
@@ -111,6 +114,7 @@ class AsyncDriver(Driver, kw_only=True):
     thread_call: ThreadCall | None = None
     withdrawable: Pending | None = None
     is_waiting: bool = False
+    may_cancel: Callable[[], bool] | None = None
     is_abandoned: bool = False
     has_acted: bool = False
     has_result: bool = False
@@ -128,7 +132,12 @@ class AsyncDriver(Driver, kw_only=True):
             value: T = await self.ended
         except asyncio.CancelledError as error:
             self.is_abandoned = True
-            if self.is_waiting or (self.withdrawable and self.handle.group.withdraw(self.withdrawable, error)):
+            stops_coroutine = self.may_cancel is not None and self.thread_call is None and self.may_cancel()
+            if (
+                self.is_waiting
+                or stops_coroutine
+                or (self.withdrawable and self.handle.group.withdraw(self.withdrawable, error))
+            ):
                 task.cancel()
             raise
         try:
@@ -180,10 +189,13 @@ class AsyncDriver(Driver, kw_only=True):
                     if kind is Write or kind is Decision:
                         answer = await self._commit(request)
                     elif kind is Run:
-                        started = time.perf_counter()
+                        if self.is_abandoned and request.may_cancel is not None and request.may_cancel():
+                            raise asyncio.CancelledError
+                        started, self.may_cancel = time.perf_counter(), request.may_cancel
                         try:
                             answer = await self._call(request.intent, request.function, self._wait_for_thread)
                         finally:
+                            self.may_cancel = None
                             self.elapsed, self.has_result = time.perf_counter() - started, True
                     elif kind is Acquire:
                         answer = None if self.is_abandoned else self.acquire(request, self._is_lost)
@@ -268,6 +280,15 @@ class AsyncDriver(Driver, kw_only=True):
                 return await self._read(request)
             case requests.Callback():
                 return await self._call(None, partial(request.function, *request.arguments), self.handle.pool.run)
+            case requests.Block():
+                sleeper, wakeup = request.sleeper, LoopWakeup()
+                sleeper.notify = wakeup.set
+                if not sleeper.is_woken:
+                    await wakeup.wait(request.seconds)
+                sleeper.is_woken = False
+            case requests.LetTasksRun():
+                for _ in range(_REACTION_ITERATIONS):
+                    await asyncio.sleep(0)
             case requests.Pause():
                 await asyncio.sleep(self.pause_seconds(request))
             case requests.Spawn():
@@ -285,9 +306,11 @@ class AsyncDriver(Driver, kw_only=True):
         return None
 
     async def _read(self, request: requests.Read) -> Any:
-        if request.is_long or self.handle.store.is_remote:
-            return await self.handle.pool.run(partial(self.handle.read, request.function))
-        return self.handle.read(request.function)
+        read = partial(self.handle.read, request.function, request.basis)
+        if self.handle.store.is_remote:
+            async with self.commits.readers:
+                return await self.handle.pool.run(read)
+        return await self.handle.pool.run(read) if request.is_long else read()
 
     async def _call(
         self, attempt: EffectEntry | None, function: Callable[[], Any], in_thread: Callable[[Any], Awaitable[Any]]

@@ -18,8 +18,8 @@ from journal._codec.payloads import Codec
 from journal._core.effects import late
 from journal._core.effects.ledger import SETTLED, follow, phase_prefix
 from journal._core.effects.protocol import EffectCall
-from journal._core.log import hooks, outbox
-from journal._core.log.schemas import Schema
+from journal._core.jobs import messages
+from journal._core.log import hooks
 from journal._core.requests import Context
 from journal._core.validation import check_bool, check_function, check_int, check_time
 from journal._imports import import_late
@@ -107,6 +107,7 @@ class Handle:
             codec=codec,
             now=now,
             monotonic=time.monotonic,
+            deliver=messages.deliver_entry,
             redact=redact,
             grace=grace,
             run_timeout=run_timeout,
@@ -139,8 +140,8 @@ class Handle:
         if self._may_have_lost_outcomes:
             self._may_have_lost_outcomes = False
             self.pool.start(ThreadCall(self._release_ended_intents, lambda: None))
-        elif self.ctx.unsent:
-            self.pool.start(ThreadCall(self._commit_unsent, lambda: None))
+        elif self.ctx.unsent or self.ctx.postponed:
+            self.pool.start(ThreadCall(self.commit_unsent, lambda: None))
 
     def _release_ended_intents(self) -> None:
         """Release this handle's intents that appear to be running only because a failover lost their outcomes.
@@ -157,13 +158,18 @@ class Handle:
                     late.postpone(self.ctx, row.record, release)
         except JournalError:
             self._may_have_lost_outcomes = True
-        self._commit_unsent()
+        self.commit_unsent()
 
-    def _commit_unsent(self) -> None:
-        """Try to end the intents that were left open because the server was unavailable."""
+    def commit_unsent(self) -> None:
+        """Try to end the intents and free the slots that a storage error has left behind."""
         writes = [_store.Pending(late.commit_decision(self.ctx, unsent)) for unsent in self.ctx.unsent.copy().values()]
-        if writes and self.store.closed_reason is None:
-            self.group.commit(writes)
+        postponed = {key: _store.Pending(decision) for key, decision in self.ctx.postponed.copy().items()}
+        if (writes or postponed) and self.store.closed_reason is None:
+            self.group.commit([*writes, *postponed.values()])
+        for key, write in postponed.items():
+            if isinstance(write.result, _store.Receipt):
+                self.ctx.postponed.pop(key, None)
+                self.log.committed(write.result, None)
         for write in writes:
             if isinstance(write.result, _store.Receipt):
                 late.mark_sent(self.ctx, write.result.write.answer)
@@ -210,40 +216,34 @@ class Handle:
         except CorruptRecordError:
             return False
 
-    def read(self, function: Callable[[_store.Store], T]) -> T:
-        """Call a function that reads from the store, and log any corruption that it finds."""
+    def read(self, function: Callable[[Any], T], basis: _store.Basis | None = None) -> T:
+        """Call a function that reads from the store, and log any corruption that it finds. See `requests.Read`."""
         self.check()
         try:
-            return function(self.store)
+            return function(self.store if basis is None else self.store.unconfirmed(basis))
         except CorruptRecordError as error:
             self.log.failed(error)
             raise
 
-    def enqueue(
-        self, connection: Any, stream: Any, item: tuple[Any, Any], actor: Any, schema: Schema | None = None
-    ) -> int:
-        """Insert a pair of op_id and operation into the outbox, and return the entry's ID."""
-        entry = self._outbox_entry(connection, stream, item, actor, schema)
-        return int(import_postgres("outbox").insert(self.store, connection, entry))
+    def enqueue(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
+        """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
+        self._check_outbox(connection)
+        insert = import_postgres("outbox").insert
+        return [insert(self.store, connection, _store.encode(entry)) for entry in entries]
 
-    async def enqueue_async(
-        self, connection: Any, stream: Any, item: tuple[Any, Any], actor: Any, schema: Schema | None = None
-    ) -> int:
+    async def enqueue_async(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
         """Act like `enqueue` on an asyncio connection."""
-        entry = self._outbox_entry(connection, stream, item, actor, schema)
-        return int(await import_postgres("outbox").insert_async(self.store, connection, entry))
+        self._check_outbox(connection)
+        insert = import_postgres("outbox").insert_async
+        return [await insert(self.store, connection, _store.encode(entry)) for entry in entries]
 
-    def _outbox_entry(
-        self, connection: Any, stream: Any, item: tuple[Any, Any], actor: Any, schema: Schema | None
-    ) -> bytes:
+    def _check_outbox(self, connection: Any) -> None:
         self.check()
-        entry = outbox.new_entry(self.ctx, schema or self.hooks.schema, stream, item, actor)
         if not self.store.is_remote:
             raise TypeError(
                 f"journal {self.store.location!r} cannot join the transaction of this {type(connection).__name__}; "
                 "open it with the postgresql:// URL of that database, or append or submit without a connection"
             )
-        return entry
 
     def stats(self) -> Stats:
         """Return the journal's counts and sizes. See `Journal.stats`."""
@@ -305,7 +305,7 @@ class Handle:
             calls[0].waiters.append((wakeup := Wakeup()).set)
             while not calls[0].has_ended():
                 wakeup.wait()
-        self._commit_unsent()
+        self.commit_unsent()
         self.group.run_exclusively(partial(self.store.close, linger=linger))
         self.pool.close()
 

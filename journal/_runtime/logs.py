@@ -13,7 +13,7 @@ import structlog  # Not on first use: a child that is forked during an import wo
 
 from journal import _records
 from journal._codec.keys import decode_key, encode_key, key_text
-from journal._core.maintenance.entries import describe
+from journal._core.maintenance.entries import app_event, describe
 from journal._store import Receipt
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 
@@ -27,14 +27,6 @@ EFFECT_EVENTS: Final = {
     _records.Phase.RELEASED: ("warning", "effect_unresolved"),
     _records.Phase.CLEARED: ("info", "effect_cleared"),
     _records.Phase.LATE: ("warning", "effect_reported_late"),
-}
-JOB_EVENTS: Final = {
-    "pending": "job_queued",
-    "running": "job_started",
-    "waiting": "job_suspended",
-    "parked": "job_parked",
-    "completed": "job_completed",
-    "cancelled": "job_cancelled",
 }
 
 
@@ -67,7 +59,7 @@ class EventLog:
                     and record.phase is not _records.ACCEPTED
                 ):
                     break
-                if type(record) is _records.JobRecord and record.error:
+                if type(record) in (_records.JobRecord, _records.EventRecord) and getattr(record, "error", None):
                     break
             else:
                 return
@@ -93,6 +85,9 @@ def milliseconds(seconds: float | None) -> float | None:
 
 
 def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | None) -> tuple[str, str, dict[str, Any]]:
+    if isinstance(record, _records.AppRecord):
+        fields = describe(record)
+        return *app_event(_records.kind_of(record), fields), fields
     match record:
         case _records.EffectEntry():
             return *EFFECT_EVENTS[record.phase], {
@@ -108,14 +103,6 @@ def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | Non
             return "info", "operation_committed", fields
         case _records.StepRecord():
             return "info", "step_recorded", {"key": decode_key(record.key), "elapsed_ms": elapsed_ms}
-        case _records.JobRecord(result=b""):
-            return "info", "job_erased", describe(record)
-        case _records.JobRecord():
-            return "warning" if record.error else "info", JOB_EVENTS[record.status], describe(record)
-        case _records.CallRecord():
-            return "info", "call_recorded", describe(record)
-        case _records.EventRecord():
-            return "info", "wait_expired" if record.value is None else "event_delivered", describe(record)
         case _records.CompactionRecord():
             return "info", "stream_compacted", {"stream": record.stream, "floor": record.through}
         case _records.ResetRecord():
@@ -143,5 +130,8 @@ def structured(logger: Any) -> Any:
 
 
 def _render(_: Any, __: str, fields: MutableMapping[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
-    text = " ".join([fields.pop("event"), *(f"{name}={value!r}" for name, value in fields.items())])
+    pairs = [f"{name}={value!r}" for name, value in fields.items() if name not in ("event", "traceback")]
+    text = " ".join([fields.pop("event"), *pairs])
+    if "traceback" in fields:
+        text += "\n" + fields["traceback"].rstrip()
     return ("%s", text), {"extra": fields}

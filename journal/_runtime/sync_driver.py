@@ -94,7 +94,11 @@ class SyncDriver(Driver):
         handle = self.handle
         match request:
             case requests.Read():
-                return handle.read(request.function)
+                return handle.read(request.function, request.basis)
+            case requests.Together():
+                return self._commit_together(request.writes)
+            case requests.Block():
+                self._block(request)
             case requests.Log():
                 self.log(request)
             case requests.Callback():
@@ -115,6 +119,25 @@ class SyncDriver(Driver):
             case _:
                 raise AssertionError(f"unexpected request {type(request).__name__}")
         return None
+
+    def _commit_together(self, writes: list[Write | Decision]) -> list[Any]:
+        handle = self.handle
+        handle.check(True)
+        pendings = [Pending(write) for write in writes]
+        handle.group.commit(pendings)
+        for pending in pendings:
+            if isinstance(pending.result, Receipt):
+                handle.log.committed(pending.result, None)
+            elif isinstance(pending.result, BaseException):
+                handle.log.failed(pending.result)
+        return [pending.result for pending in pendings]
+
+    def _block(self, request: requests.Block) -> None:
+        sleeper, wakeup = request.sleeper, Wakeup()
+        sleeper.notify = wakeup.set
+        if not sleeper.is_woken:
+            wakeup.wait(min(request.seconds or POLL_SECONDS, POLL_SECONDS))
+        sleeper.is_woken = False
 
     def _call(self, attempt: EffectEntry | None, function: Callable[..., Any], *arguments: Any) -> Any:
         token = current_scope.set(self.scope(attempt))

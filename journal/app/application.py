@@ -6,39 +6,54 @@ import asyncio
 import contextlib
 import inspect
 import os
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator
-from datetime import timedelta
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import partial
 from itertools import islice
 from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, overload
 
 from journal import sync
 from journal._codec.payloads import Codec
-from journal._core.jobs import queue, waits
-from journal._core.jobs.execution import declaration
-from journal._core.jobs.options import HandlerSpec, Policy
-from journal._core.jobs.reading import info_of, list_jobs
-from journal._core.log.schemas import Schema
+from journal._core.jobs import intake, waits
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.options import LimitUse, Policy
+from journal._core.jobs.reading import JobName, info_of, search_jobs
+from journal._core.jobs.replay import Turn
 from journal._core.requests import Steps
-from journal._core.validation import check_function, check_int, check_stream
+from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
 from journal._records import STATUSES
 from journal._runtime.async_driver import running_loop
+from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS
-from journal.app.decorators import Effect, EffectDefinition, StepDefinition, durations, exception_types
+from journal.app import checking, scope
+from journal.app.decorators import Effect, EffectDefinition, StepDefinition
 from journal.app.functions import Function
-from journal.app.handlers import Handler, typed_info
-from journal.app.registry import Registry
-from journal.app.session import PendingEvent, Session, Sessions, in_thread
-from journal.app.worker.dispatcher import SHUTDOWN_SECONDS, Worker
-from journal.values import JobInfo, Recovered
-from recovery.retry import Retry, to_seconds
+from journal.app.handlers import Handler, Job, find_jobs, job_name, typed_info
+from journal.app.options import (
+    Limit,
+    check_choice,
+    check_debounce,
+    check_retry,
+    check_schedule,
+    check_scope,
+    exception_types,
+    optional_seconds,
+)
+from journal.app.registry import HandlerDefinition, Registry
+from journal.app.session import Sessions, in_thread
+from journal.app.worker.dispatcher import SHUTDOWN_SECONDS, Dispatcher
+from journal.values import Finding, JobInfo, Recovered
+from recovery.retry import Duration, Retry, to_seconds
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 Hook = TypeVar("Hook", bound=Callable[[JobInfo], contextlib.AbstractContextManager[Any]])
 LookupHook = TypeVar("LookupHook", bound=Callable[[], contextlib.AbstractContextManager[Any]])
-Duration = float | timedelta
+ErrorHook = TypeVar("ErrorHook", bound=Callable[[BaseException, JobInfo | None], Any])
+Source = TypeVar("Source", bound="str | Job[Any]")
+Limits = Limit | Sequence[Limit] | None
+Timeout = Duration | datetime | None
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
 _DEFAULT_RETRY: Final = Retry()
@@ -78,38 +93,22 @@ class App:
     ) -> None:
         self._configure(location, concurrency, {"grace": grace, "inline_reconcile": True, **options})
         self._codec = Codec(options.get("enc_hook"), options.get("dec_hook"))
-        self._sessions = Sessions(self._open, self._prepare)
-        self._registry = Registry(self._sessions)
-        if retention is not None:
-            self._registry.retention_seconds = to_seconds(retention, "retention")
-        self._definitions: dict[str, StepDefinition] = {}
-        self._handler_options: dict[str, dict[str, Any]] = {}
+        self._registry = Registry(retention_seconds=optional_seconds(retention, "retention", allow_zero=True))
+        self._sessions = Sessions(self._registry, self._open, self._new_log)
 
     def _configure(self, location: str | os.PathLike[str], concurrency: int, options: dict[str, Any]) -> None:
         inspect.signature(sync.open).bind(location, **options)
-        checked = location, check_int(concurrency, "concurrency", 1), options | durations(**options)
-        self._location, self._concurrency, self._options = checked
-
-    def _check_types(self) -> None:
-        for definition in list(self._definitions.values()):
-            definition.function.check_types(definition.stored, is_final=True)
-        for function in list(self._registry.handlers.values()):
-            function.check_types([*function.signature.parameters][:1], is_final=True)
+        check_int(concurrency, "concurrency", 1)
+        optional_seconds(options.get("grace"), "grace", allow_zero=True)
+        optional_seconds(options.get("wait_timeout"), "wait_timeout", allow_zero=True)
+        optional_seconds(options.get("run_timeout"), "run_timeout")
+        self._location, self._concurrency, self._options = location, concurrency, options
 
     def _open(self) -> sync.Journal:
-        self._check_types()
         return sync.open(self._location, **self._options)
 
-    def _prepare(self, session: Session) -> None:
-        self._check_types()
-        ctx, default, handlers = session.ctx, session.handle.hooks.schema, {}
-        for name, function in self._registry.handlers.copy().items():
-            annotation = function.codec(next(iter(function.signature.parameters))).type
-            schema = default if annotation is Any else Schema(ctx.codec, annotation, default.upcasts, ctx.redact)
-            handlers[name] = HandlerSpec(name, schema=schema, **self._handler_options[name])
-        if ctx.store.owner:
-            session.run(queue.register(ctx, list(handlers.values())))
-        session.handlers = handlers
+    def _new_log(self) -> EventLog:
+        return EventLog(self._options.get("logger"), "")
 
     @property
     def journal(self) -> sync.Journal:
@@ -123,6 +122,7 @@ class App:
             RuntimeError: Closing would deadlock, because it was called from a job, an effect, a worker's event loop, or
                 a signal handler that interrupted `recover`.
         """
+        scope.reject_in_job(self._sessions, "close()")
         self._sessions.close()
 
     async def close_async(self) -> None:
@@ -130,19 +130,43 @@ class App:
         await in_thread(self.close)
 
     @contextlib.contextmanager
-    def override(self, location: str | os.PathLike[str], **options: Any) -> Iterator[Self]:
+    def override(self, location: str | os.PathLike[str], *, replay: bool = False, **options: Any) -> Iterator[Self]:
         """Use another location, and options such as `clock` or `concurrency`, within a test's `with` block.
 
-        The app is closed at both ends of the block.
+        The app is closed at both ends of the block. With `replay`, each job is replayed once more before it completes,
+        so that a handler that would take a different path after a crash is parked at once.
         """
-        original = self._location, self._concurrency, self._options
+        original, replays = (self._location, self._concurrency, self._options), self._registry.replays
+        check_bool(replay, "replay")
         self.close()
         self._configure(location, options.pop("concurrency", self._concurrency), self._options | options)
+        self._registry.replays = replay
         try:
             yield self
         finally:
             self._configure(*original)
             self.close()
+            self._registry.replays = replays
+
+    # Declarations
+
+    def limit(self, name: str, *, concurrency: int | None = None, rate: tuple[int, Duration] | None = None) -> Limit:
+        """Declare a limit for the `limit=` option of handlers, or of effects and steps. It holds across all processes.
+
+        On an effect or step, a limit counts attempts and lookups. On a handler, it counts executions. A job that waits
+        holds no slot.
+
+        Args:
+            name: Unique among limits. Processes that use the same name share the counts.
+            concurrency: The most calls or executions at once.
+            rate: `(n, period)` allows `n` starts in any `period`.
+
+        Raises:
+            ValueError: There is no bound, a bound is less than 1, or the name is taken.
+        """
+        limit = Limit(name, concurrency, rate)
+        self._registry.add_limit(limit)
+        return limit
 
     @overload
     def effect(self, function: Callable[P, R], /) -> Effect[P, R]: ...
@@ -152,13 +176,16 @@ class App:
         *,
         name: str | None = None,
         key: Callable[..., Any] | None = None,
+        scope: Literal["journal", "job"] = "journal",
         idempotent: bool | Duration = False,
         retry: Retry = _DEFAULT_RETRY,
         not_performed: ExceptionTypes = (),
         permanent: ExceptionTypes = (),
         on_uncertain: Literal["park", "raise", "continue"] = "park",
+        on_exhausted: Literal["park", "raise"] = "park",
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
+        limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Callable[[Callable[P, R]], Effect[P, R]]: ...
     def effect(
@@ -167,13 +194,16 @@ class App:
         *,
         name: str | None = None,
         key: Callable[..., Any] | None = None,
+        scope: Literal["journal", "job"] = "journal",
         idempotent: bool | Duration = False,
         retry: Retry = _DEFAULT_RETRY,
         not_performed: ExceptionTypes = (),
         permanent: ExceptionTypes = (),
         on_uncertain: Literal["park", "raise", "continue"] = "park",
+        on_exhausted: Literal["park", "raise"] = "park",
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
+        limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Any:
         """Declare a function that acts on another system. It runs at most once per key, unless it is idempotent.
@@ -184,6 +214,8 @@ class App:
             key: A function that takes any of the effect's arguments by name, and returns a key part or a tuple of
                 parts. The key is then `(name, *parts)`. The default key, `(handler, epoch, id, name)`, identifies the
                 job and so allows one call per job.
+            scope: With "journal", all jobs and direct calls that use a key share one effect. With "job", which requires
+                `key`, the key is `(handler, epoch, id, name, *parts)`. Use that to call an effect in a loop.
             idempotent: `True` if a failed or interrupted attempt is safe to repeat. A duration allows repeats for that
                 long after the first attempt.
             retry: The retry schedule for the function and its `reconcile` lookup. A call outside a job makes only one
@@ -193,8 +225,12 @@ class App:
                 each time the handler is replayed.
             on_uncertain: The action if the outcome is uncertain. "park" parks the job, "raise" raises
                 `EffectUncertainError`, and "continue" returns `None`. Outside a job, "park" raises too.
+            on_exhausted: The action if all attempts have failed and the effect certainly did not happen. "park" parks
+                the job, and "raise" raises `EffectFailedError`, so that the handler can do something else.
             grace: Overrides the app's `grace` for this effect.
-            run_timeout: Overrides the app's `run_timeout` for this effect. See `Journal.effect`.
+            run_timeout: Overrides the app's `run_timeout` for this effect. In a job, an idempotent `async def` is
+                cancelled and retried after this time. Any other effect is never interrupted. See `Journal.effect`.
+            limit: One result of `App.limit` or `Limit.by`, or a list of them. All are taken together.
             exclude: Arguments that are neither stored nor compared between calls, such as clients and secrets. If any
                 other argument differs between calls for a key, the later call raises `EffectConflictError`. An excluded
                 `str` of 8 or more characters is also masked in stored and logged error text.
@@ -203,18 +239,26 @@ class App:
             TypeError: An annotation cannot be stored, or `key` or `exclude` names an unknown argument.
             ValueError: The name is taken, or an option is out of range.
         """
-        if on_uncertain not in ("park", "raise", "continue"):
-            raise ValueError(f"on_uncertain must be 'park', 'raise' or 'continue', not {on_uncertain!r}")
-        errors = exception_types(not_performed, "not_performed"), exception_types(permanent, "permanent")
+        options = {
+            "retry": check_retry(retry),
+            "is_keyed": key is not None,
+            "is_job_scoped": check_scope(scope, key),
+            "not_performed": exception_types(not_performed, "not_performed"),
+            "permanent": exception_types(permanent, "permanent"),
+            "on_uncertain": check_choice(on_uncertain, "on_uncertain", "park", "raise", "continue"),
+            "on_exhausted": check_choice(on_exhausted, "on_exhausted", "park", "raise"),
+        }
+        common = {
+            "key": key,
+            "exclude": exclude,
+            "limits": self._registry.check_limits(limit),
+            "run_timeout": run_timeout,
+        }
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
-            policy = Policy(function.name, key is not None, _check_retry(retry), *errors, on_uncertain)
-            return self._declare(
-                EffectDefinition(
-                    function, policy, key, exclude, idempotent=idempotent, grace=grace, run_timeout=run_timeout
-                )
-            )
+            policy = Policy(kind="effect", name=function.name, **options)
+            return self._declare(EffectDefinition(function, policy, idempotent=idempotent, grace=grace, **common))
 
         return decorate if function is None else decorate(function)
 
@@ -226,7 +270,12 @@ class App:
         *,
         name: str | None = None,
         key: Callable[..., Any] | None = None,
+        scope: Literal["journal", "job"] = "journal",
         retry: Retry = _DEFAULT_RETRY,
+        permanent: ExceptionTypes = (),
+        on_exhausted: Literal["park", "raise"] = "park",
+        run_timeout: Duration | None = None,
+        limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
     def step(
@@ -235,88 +284,186 @@ class App:
         *,
         name: str | None = None,
         key: Callable[..., Any] | None = None,
+        scope: Literal["journal", "job"] = "journal",
         retry: Retry = _DEFAULT_RETRY,
+        permanent: ExceptionTypes = (),
+        on_exhausted: Literal["park", "raise"] = "park",
+        run_timeout: Duration | None = None,
+        limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Any:
         """Declare a computation whose result is recorded after it has run, such as a model call or a random ID.
 
-        A crash can repeat a step. In a job, any exception from it is retried. The options are those of `effect`.
+        A crash can repeat a step. In a job, any exception from it is retried, unless it is `permanent`. The options are
+        those of `effect`, except that `run_timeout` does not default to the app's.
         """
+        options = {
+            "retry": check_retry(retry),
+            "is_keyed": key is not None,
+            "is_job_scoped": check_scope(scope, key),
+            "permanent": exception_types(permanent, "permanent"),
+            "on_exhausted": check_choice(on_exhausted, "on_exhausted", "park", "raise"),
+        }
+        limits = self._registry.check_limits(limit)
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
-            policy = Policy(function.name, key is not None, _check_retry(retry))
-            return self._declare(StepDefinition(function, policy, key, exclude))
+            policy = Policy(kind="step", name=function.name, **options)
+            return self._declare(
+                StepDefinition(function, policy, key=key, exclude=exclude, limits=limits, run_timeout=run_timeout)
+            )
 
         return decorate if function is None else decorate(function)
 
     def _declare(self, definition: StepDefinition) -> Any:
-        name = definition.function.name
-        definition.function.check_types(definition.stored, is_final=False)
-        if self._definitions.setdefault(name, definition) is not definition:
-            raise ValueError(f"an effect or step named {name!r} is already declared; pass a unique name=")
-        if isinstance(definition, EffectDefinition):
-            self._registry.effects[name] = definition
-        self._registry.declared.add(declaration(definition.kind, name, definition.policy.is_keyed))
-        self._sessions.version += 1
+        self._registry.add_callee(definition)
         return definition.wrap(self._sessions)
 
+    @overload
+    def handler(self, function: Callable[[T], Coroutine[Any, Any, R]], /) -> Handler[T, Coroutine[Any, Any, R], R]: ...
+    @overload
+    def handler(self, function: Callable[[T], R], /) -> Handler[T, R, R]: ...
+    @overload
     def handler(
         self,
-        stream: str,
+        stream: str | None = None,
         *,
         name: str | None = None,
         start: Literal["beginning", "end"] | None = None,
         ordered_by: Callable[[Any], Any] | None = None,
+        debounce: Duration | tuple[Duration, Duration] | None = None,
+        priority: Callable[[Any], int] | None = None,
+        labels: Callable[[Any], Mapping[str, str]] | None = None,
+        limit: Limits = None,
         retry: Retry = _DEFAULT_RETRY,
-    ) -> _HandlerDecorator:
-        """Declare a durable function that runs once for each operation of a stream.
+        on_diverged: Literal["park", "continue"] = "park",
+    ) -> _HandlerDecorator: ...
+    def handler(
+        self,
+        stream: Any = None,
+        *,
+        name: str | None = None,
+        start: Literal["beginning", "end"] | None = None,
+        ordered_by: Callable[[Any], Any] | None = None,
+        debounce: Duration | tuple[Duration, Duration] | None = None,
+        priority: Callable[[Any], int] | None = None,
+        labels: Callable[[Any], Mapping[str, str]] | None = None,
+        limit: Limits = None,
+        retry: Retry = _DEFAULT_RETRY,
+        on_diverged: Literal["park", "continue"] = "park",
+    ) -> Any:
+        """Declare a durable function that runs once for each operation that is submitted to it.
 
         A job resumes by running the function again from the top. Recorded effects, steps and waits return at once, and
         all other code must be repeatable.
 
         Args:
-            stream: The stream. Its operations are decoded as the annotation of the function's argument.
-            name: Unique among handlers; the function's name by default.
+            stream: The stream of the operations, which are decoded as the annotation of the function's argument.
+                Several handlers may share a stream. By default, the stream has the handler's name.
+            name: Unique among handlers; the function's name by default. Under a new name, the handler no longer has
+                its old jobs or knows their IDs, so pass the old name when you rename the function.
             start: Where a new handler starts if its stream already has operations. It requires `name`. If such a
                 handler has no `start`, the app's next use raises `ValueError`.
             ordered_by: A function of the operation. Jobs for which it returns equal values run one at a time, in log
                 order.
+            debounce: A quiet period, or `(quiet, maximum)`; requires `ordered_by`. A job waits for the quiet period,
+                and is cancelled if a later operation with the same value arrives before it starts. `maximum` bounds
+                the wait, counted from the first job that was replaced.
+            priority: A function of the operation. Jobs with higher values start first; the default is 0.
+            labels: A function of the operation that returns up to eight pairs of strings, for `App.jobs`.
+            limit: One result of `App.limit` or `Limit.by`, or a list of them, that bound the executions.
             retry: The schedule for exceptions from the function's own code.
+            on_diverged: The action if a replay does not call again an effect that the job has recorded. "park" parks
+                the job before it can act on a second path. "continue" only logs `effect_not_replayed`.
 
         Raises:
             TypeError: The function does not take one argument, or an annotation cannot be stored.
-            ValueError: The name is taken, or `start` is invalid or lacks `name`.
+            ValueError: The name is taken, or an option is invalid or lacks another that it requires.
         """
-        if callable(stream):
-            raise TypeError('handler needs the name of a stream, as in @app.handler("orders")')
-        options = {
-            "stream": check_stream(stream),
-            "start": start,
-            "ordered_by": ordered_by,
-            "retry": _check_retry(retry),
-        }
-        if start not in (None, "beginning", "end"):
-            raise ValueError(f"start must be 'beginning' or 'end', not {start!r}")
+        function, stream = (stream, None) if callable(stream) else (None, stream)
+        if stream is not None:
+            check_stream(stream)
+        if start is not None:
+            check_choice(start, "start", "beginning", "end")
         if start is not None and name is None:
             raise ValueError(
                 f"start={start!r} requires name=, so that renaming the function cannot repeat or skip jobs"
             )
-        if ordered_by is not None:
-            check_function(ordered_by, "ordered_by", ("operation",))
+        functions = {"ordered_by": ordered_by, "priority": priority, "labels": labels}
+        for option, value in functions.items():
+            if value is not None:
+                check_function(value, option, ("operation",))
+        options = {
+            **functions,
+            "start": start,
+            "debounce": check_debounce(debounce, ordered_by),
+            "limits": self._handler_limits(limit),
+            "retry": check_retry(retry),
+            "on_diverged": check_choice(on_diverged, "on_diverged", "park", "continue"),
+        }
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
-            check_function(plain, f"handler {function.name!r}", ("operation",), is_async=True)
-            function.check_types([*function.signature.parameters][:1], is_final=False)
-            if function.name in self._handler_options:
-                raise ValueError(f"a handler named {function.name!r} is already declared; pass a unique name=")
-            self._handler_options[function.name] = options
-            self._registry.handlers[function.name] = function
-            self._sessions.version += 1
-            return Handler(self._sessions, function, stream)
+            return self._declare_handler(function, stream or function.name, options)
+
+        return decorate if function is None else decorate(function)
+
+    def schedule(
+        self,
+        when: str | Duration,
+        *,
+        name: str | None = None,
+        timezone: str = "UTC",
+        missed: Literal["latest", "all"] = "latest",
+        overlap: bool = True,
+        limit: Limits = None,
+        retry: Retry = _DEFAULT_RETRY,
+    ) -> _HandlerDecorator:
+        """Declare a handler that gets one job for each tick of a schedule, however many workers there are.
+
+        The function receives the tick as a `datetime` in `timezone`. The job's ID is that instant in UTC, such as
+        `2027-01-01T05:00:00Z`, and its stream is `schedule/<name>`. A new or changed schedule has ticks from the app's
+        next use.
+
+        When the clocks change, a fixed local time follows the rules of Debian's cron: it runs only the first time on a
+        day that repeats it, and at the end of the gap on a day that skips it.
+
+        Args:
+            when: A cron expression with five fields, or an interval of whole seconds that is aligned to the Unix epoch.
+            name: As for `handler`.
+            timezone: A name from the IANA time zone database.
+            missed: What to do with ticks that passed while no worker ran, the handler was paused, or `overlap` held them
+                back. "latest" runs only the last one, and "all" runs each.
+            overlap: Whether a tick may start while an earlier job of the schedule is unfinished and not parked.
+            limit: As for `handler`.
+            retry: As for `handler`.
+
+        Raises:
+            ValueError: The expression is invalid or never matches, the time zone is unknown, or the name is taken.
+        """
+        options = {
+            "schedule": check_schedule(when, timezone, missed, overlap),
+            "limits": self._handler_limits(limit),
+            "retry": check_retry(retry),
+        }
+
+        def decorate(plain: Any) -> Any:
+            function = Function(plain, name, self._codec)
+            return self._declare_handler(function, f"schedule/{function.name}", options)
 
         return decorate
+
+    def _handler_limits(self, option: Any) -> tuple[LimitUse, ...]:
+        uses = tuple(LimitUse(limit.name, limit._by) for limit in self._registry.check_limits(option))  # noqa: SLF001 - private to users
+        for use in uses:
+            if use.by is not None:
+                check_function(use.by, f"by() of limit {use.name!r}", ("operation",))
+        return uses
+
+    def _declare_handler(self, function: Function, stream: str, options: dict[str, Any]) -> Handler[Any, Any, Any]:
+        check_function(function.call, f"handler {function.name!r}", ("operation",), is_async=True)
+        self._registry.add_handler(HandlerDefinition(function, {"stream": check_stream(stream), **options}))
+        return Handler(self._sessions, function, stream)
 
     def around_job(self, hook: Hook) -> Hook:
         """Register a function that takes a `JobInfo` and returns a context manager for each execution of a job.
@@ -326,7 +473,7 @@ class App:
         handler had raised it.
         """
         check_function(hook, "hook", ("job",))
-        self._registry.hooks.append(hook)
+        self._registry.job_hooks.append(hook)
         return hook
 
     def around_lookup(self, hook: LookupHook) -> LookupHook:
@@ -339,96 +486,232 @@ class App:
         self._registry.lookup_hooks.append(hook)
         return hook
 
+    def on_error(self, hook: ErrorHook) -> ErrorHook:
+        """Register a function for an error tracker, such as Sentry.
+
+        It is called as `hook(exception, job)` for each failed attempt of a handler, effect, step or lookup. `job` is
+        the `JobInfo`, or `None` outside a job. An exception from the function is only logged.
+        """
+        check_function(hook, "hook", ("exception", "job"))
+        self._registry.error_hooks.append(hook)
+        return hook
+
+    # Inside a job
+
     def current_job(self) -> JobInfo | None:
         """Return the calling handler's job. Return `None` outside a job, and inside an effect, step or lookup."""
-        scope = self._sessions.scope()
-        return info_of(scope.execution.claim) if scope else None
+        job = scope.job_scope(self._sessions)
+        return info_of(job.execution.claim) if job else None
 
-    def sleep(self, name: str, duration: Duration) -> None:
-        """Suspend the current job for a duration, without holding a thread.
+    def sleep(self, name: str, duration: Duration | datetime) -> None:
+        """Suspend the current job for a duration, or until a `datetime` with a time zone, without holding a thread.
 
-        The wake-up time is recorded at the first call, and does not change when the handler is replayed.
-
-        To sleep until a given time, pass `max(when - datetime.now(UTC), timedelta())`.
+        The wake-up time is recorded at the first call, and does not change when the handler is replayed. A name may be
+        used again, as in a loop.
 
         Raises:
-            ValueError: The duration is negative. A replay ignores the duration.
-            RuntimeError: There is no current job, or this execution has already used the name.
+            ValueError: The duration is negative, or the `datetime` has no time zone.
+            RuntimeError: There is no current job, or another wait with this name is in progress.
         """
-        self._sessions.call(self._wait(waits.sleep, name, duration))
+        self._wait("sleep", waits.sleep, name, duration)
 
-    def sleep_async(self, name: str, duration: Duration) -> Coroutine[Any, Any, None]:
-        """Act like `sleep` in an async handler."""
-        return self._sessions.call_async("sleep_async", self._wait(waits.sleep, name, duration))
+    def sleep_async(self, name: str, duration: Duration | datetime) -> Coroutine[Any, Any, None]:
+        """Act like `sleep` in an async handler. Only the calling task waits."""
+        return self._wait_async("sleep_async", waits.sleep, name, duration)
 
-    def wait_for(self, name: str, *, timeout: Duration | None = None, returns: Any = None, default: Any = ...) -> Any:
+    def wait_for(self, name: str, *, timeout: Timeout = None, returns: Any = None, default: Any = ...) -> Any:
         """Suspend the current job until `Job.deliver` supplies a value, and return it as the type `returns`.
 
-        If the timeout expires first, the call returns `default`, and a later delivery has no effect.
+        Each call with a name takes the next value of that name. A value that does not fit `returns` is recorded as
+        rejected, and the wait goes on. If the timeout expires first, the call returns `default`.
 
         Raises:
             WaitTimeoutError: The timeout expired and there is no default.
-            TypeError: The delivered value does not match `returns`.
-            RuntimeError: There is no current job, or this execution has already used the name.
+            RuntimeError: There is no current job, or another wait with this name is in progress.
         """
-        return self._sessions.call(self._wait(waits.wait_for, name, timeout, returns, default))
+        return self._wait("wait_for", waits.wait_for, name, timeout, returns, default)
 
     def wait_for_async(
-        self, name: str, *, timeout: Duration | None = None, returns: Any = None, default: Any = ...
+        self, name: str, *, timeout: Timeout = None, returns: Any = None, default: Any = ...
     ) -> Coroutine[Any, Any, Any]:
         """Act like `wait_for` in an async handler."""
-        build = self._wait(waits.wait_for, name, timeout, returns, default)
-        return PendingEvent(self._sessions.call_async("wait_for_async", build))
+        coroutine = self._wait_async("wait_for_async", waits.wait_for, name, timeout, returns, default)
+        return scope.PendingAnswer("wait_for_async", coroutine)
 
-    def _wait(self, wait: Callable[..., Steps[Any]], *arguments: Any) -> Callable[..., Steps[Any]]:
-        if self._sessions.scope() is None:
-            raise RuntimeError(
-                f"{wait.__name__}() was called outside a job; call it from a handler, not an effect or step"
-            )
-        return lambda _, execution: wait(execution, *arguments)
+    def wait_any(self, name: str, sources: Iterable[Source], *, timeout: Timeout = None) -> Source | None:
+        """Suspend the current job until one source is ready, and return the first that was, or `None` at the timeout.
+
+        A source is the name of an event, which is ready if it has a value that no wait has taken, or a `Job`, which is
+        ready once it has completed or was cancelled. The answer is recorded. Read the value with `wait_for` or
+        `Job.result`.
+
+        Raises:
+            ValueError: There are no sources.
+            RuntimeError: There is no current job, or another wait with this name is in progress.
+        """
+        source: Source | None = self._wait("wait_any", self._wait_for_any, name, _listed(sources), timeout)
+        return source
+
+    def wait_any_async(
+        self, name: str, sources: Iterable[Source], *, timeout: Timeout = None
+    ) -> Coroutine[Any, Any, Source | None]:
+        """Act like `wait_any` in an async handler."""
+        coroutine = self._wait_async("wait_any_async", self._wait_for_any, name, _listed(sources), timeout)
+        return scope.PendingAnswer("wait_any_async", coroutine)
+
+    def wait_all(self, name: str, sources: Iterable[Source], *, timeout: Timeout = None) -> list[Source]:
+        """Act like `wait_any`, but wait for all sources. The job is woken once, however many there are.
+
+        Return the ready sources in the given order. Some are missing only if the timeout has expired.
+        """
+        ready: list[Source] = self._wait("wait_all", self._wait_for_sources, name, _listed(sources), timeout)
+        return ready
+
+    def wait_all_async(
+        self, name: str, sources: Iterable[Source], *, timeout: Timeout = None
+    ) -> Coroutine[Any, Any, list[Source]]:
+        """Act like `wait_all` in an async handler."""
+        coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
+        return scope.PendingAnswer("wait_all_async", coroutine)
+
+    def _wait_for_any(self, execution: Execution, turn: Turn, name: Any, sources: Any, timeout: Any) -> Steps[Any]:
+        if sources == []:
+            raise ValueError(f"wait_any({name!r}) has no sources, so nothing could end it; pass an event name or a job")
+        ready = yield from self._wait_for_sources(execution, turn, name, sources, timeout, needs_all=False)
+        return ready[0] if ready else None
+
+    def _wait_for_sources(
+        self, execution: Execution, turn: Turn, name: Any, sources: Any, timeout: Any, *, needs_all: bool = True
+    ) -> Steps[list[Any]]:
+        names = [
+            source
+            if isinstance(source, str)
+            else job_name(self._sessions, source, "a source that is not an event name")
+            for source in check_iterable(sources, "sources")
+        ]
+        find = partial(find_jobs, self._sessions.get())
+        indexes = yield from waits.wait_for_sources(execution, turn, name, names, timeout, find, needs_all)
+        return [sources[index] for index in indexes]
+
+    def patched(self, name: str) -> bool:
+        """Return whether the current job should take the new path of a changed handler.
+
+        The answer is `False` if the job has recorded calls that this execution has yet to reach, because older code
+        passed this point. It is recorded, and never changes. Write `if app.patched("receipt"):` around a call that you
+        add, and `if not app.patched("no-fax"):` around one that you remove.
+
+        Raises:
+            RuntimeError: There is no current job.
+        """
+        answer: bool = self._wait("patched", waits.patched, name)
+        return answer
+
+    def patched_async(self, name: str) -> Coroutine[Any, Any, bool]:
+        """Act like `patched` in an async handler. It first waits for the handler's other tasks to catch up."""
+        return scope.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
+
+    def _wait(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Any:
+        job = scope.require_job(self._sessions, method)
+        return job.call(lambda execution, turn: wait(execution, turn, *arguments))
+
+    def _wait_async(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Coroutine[Any, Any, Any]:
+        job = scope.require_job(self._sessions, method)
+        return scope.track(job, method, job.call_async(lambda execution, turn: wait(execution, turn, *arguments)))
+
+    # Inspecting jobs
 
     def jobs(
-        self, *, handler: str | Handler[Any, Any, Any] | None = None, status: str | None = None
+        self,
+        *,
+        handler: str | Handler[Any, Any, Any] | None = None,
+        status: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        parent: Job[Any] | tuple[str, str] | None = None,
     ) -> Iterator[JobInfo]:
-        """Iterate over jobs in log order. A job whose status changes meanwhile may be missed or appear twice.
+        """Iterate over the jobs that match all filters, oldest first.
+
+        A job whose status changes meanwhile may be missed or appear twice.
+
+        Args:
+            handler: A handler or its name.
+            status: A value of `JobInfo.status`.
+            labels: Labels that a job must all have. The search uses an index.
+            parent: The job that submitted them, or its `(handler, id)`. The search uses an index.
 
         Raises:
             ValueError: The status is unknown.
         """
-        if status not in (None, *STATUSES):
-            raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
+        if status is not None:
+            check_choice(status, "status", *STATUSES)
         name = handler.name if isinstance(handler, Handler) else handler
-        rows = list_jobs(self._sessions.get().handle.store, name, STATUSES if status is None else [status])
-        return (typed_info(row, self._registry.handlers.get(row.record.handler)) for row in rows)
+        wanted = intake.check_labels({} if labels is None else labels)
+        statuses = [each for each in STATUSES if status in (None, each)]
+        rows = search_jobs(self._sessions.get().handle.store, name, statuses, wanted, self._parent_name(parent))
+        functions = {name: each.function for name, each in self._registry.handlers.copy().items()}
+        return (typed_info(row, functions.get(row.record.handler)) for row in rows)
+
+    def _parent_name(self, parent: Any) -> JobName | None:
+        match parent:
+            case None:
+                return None
+            case (str(handler), str(op_id)):
+                return JobName(handler, op_id)
+        return job_name(self._sessions, parent, "a parent that is not a pair (handler, id)")
 
     async def jobs_async(
-        self, *, handler: str | Handler[Any, Any, Any] | None = None, status: str | None = None
+        self,
+        *,
+        handler: str | Handler[Any, Any, Any] | None = None,
+        status: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        parent: Job[Any] | tuple[str, str] | None = None,
     ) -> AsyncIterator[JobInfo]:
         """Act like `jobs` without blocking the event loop."""
-        jobs = await in_thread(partial(self.jobs, handler=handler, status=status))
+        jobs = await in_thread(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
         while page := await in_thread(lambda: list(islice(jobs, PAGE_RECORDS))):
             for job in page:
                 yield job
 
+    def check(self, *, progress: Callable[[int, int], object] | None = None) -> Iterator[Finding]:
+        """Replay the unfinished jobs against this code before you deploy it, and yield the problems.
+
+        There is a `Finding` for each job that would be parked or would raise, and for each saved handler that the code
+        lacks. A replay stops at the job's first unrecorded call. No effect, step or lookup runs, and nothing is
+        written, but the handlers' other code does run.
+
+        `progress` is called with the number of jobs checked so far and their total.
+        """
+        scope.reject_in_job(self._sessions, "check()")
+        if self._sessions.current() is not None or self._location == ":memory:":
+            return iter(checking.check(self._sessions, progress))
+        with self.override(self._location, readonly=True):  # An ordinary first use would save the new declarations.
+            return iter(checking.check(self._sessions, progress))
+
+    async def check_async(self, *, progress: Callable[[int, int], object] | None = None) -> AsyncIterator[Finding]:
+        """Act like `check` without blocking the event loop."""
+        for finding in await in_thread(partial(self.check, progress=progress)):
+            yield finding
+
+    # Running jobs
+
     def recover(self) -> Recovered:
         """Run jobs until no work is due, without waiting for timers or other workers.
 
-        This also reconciles interrupted effects that were called outside a job.
+        This also adds the ticks of schedules that are due, and reconciles interrupted effects that no job will call.
 
         Plain handlers run in pool threads, or in the calling thread if `concurrency` is 1. Async handlers run on a
         background event loop. A job's failure is recorded and not raised.
         """
-        self._sessions.reject_in_job("recover()")
-        return Worker(self._registry, self._concurrency).recover()
+        scope.reject_in_job(self._sessions, "recover()")
+        return Dispatcher(self._sessions, self._concurrency).recover()
 
     async def recover_async(self) -> Recovered:
         """Act like `recover`, but run async handlers on the current event loop.
 
         Cancelling the call stops the work in the same way as leaving a `worker` block.
         """
-        self._sessions.reject_in_job("recover_async()")
-        await self._sessions.get_async()
-        worker = Worker(self._registry, self._concurrency, running_loop())
+        scope.reject_in_job(self._sessions, "recover_async()")
+        worker = Dispatcher(self._sessions, self._concurrency, running_loop())
         try:
             return await in_thread(worker.recover)
         except asyncio.CancelledError:
@@ -436,13 +719,28 @@ class App:
             raise
 
     @contextlib.contextmanager
-    def worker(self, shutdown_timeout: Duration = SHUTDOWN_SECONDS) -> Iterator[None]:
+    def worker(
+        self,
+        shutdown_timeout: Duration = SHUTDOWN_SECONDS,
+        *,
+        handlers: Iterable[str | Handler[Any, Any, Any]] | None = None,
+        concurrency: int | None = None,
+    ) -> Iterator[None]:
         """Run the work of `recover` continuously in the background, for the duration of a `with` block.
 
-        On exit, each job is suspended at its next effect, step or wait. Running effects get `shutdown_timeout` to
-        finish. After that they continue in the background, for as long as the process lives.
+        If the database cannot be reached, the worker logs that and keeps trying.
+
+        Args:
+            shutdown_timeout: On exit, each job is suspended at its next effect, step or wait, and running effects get
+                this long to finish. After that they continue in the background, for as long as the process lives.
+            handlers: The handlers whose jobs this worker runs; all by default. It still creates the ticks of every
+                schedule, and runs lookups.
+            concurrency: Overrides the app's `concurrency`.
+
+        Raises:
+            ValueError: A handler is unknown.
         """
-        worker = Worker(self._registry, self._concurrency, None, to_seconds(shutdown_timeout, "shutdown_timeout"))
+        worker = self._new_worker(None, shutdown_timeout, handlers, concurrency)
         worker.start()
         try:
             yield
@@ -450,23 +748,41 @@ class App:
             worker.stop()
 
     @contextlib.asynccontextmanager
-    async def worker_async(self, shutdown_timeout: Duration = SHUTDOWN_SECONDS) -> AsyncIterator[None]:
+    async def worker_async(
+        self,
+        shutdown_timeout: Duration = SHUTDOWN_SECONDS,
+        *,
+        handlers: Iterable[str | Handler[Any, Any, Any]] | None = None,
+        concurrency: int | None = None,
+    ) -> AsyncIterator[None]:
         """Act like `worker`, but run async handlers on the current event loop."""
-        seconds = to_seconds(shutdown_timeout, "shutdown_timeout")
-        await self._sessions.get_async()
-        worker = Worker(self._registry, self._concurrency, running_loop(), seconds)
+        worker = self._new_worker(running_loop(), shutdown_timeout, handlers, concurrency)
         try:
             await in_thread(worker.start)
             yield
         finally:
             await in_thread(worker.stop)
 
+    def _new_worker(self, loop: Any, shutdown_timeout: Any, handlers: Any, concurrency: Any) -> Dispatcher:
+        slots = self._concurrency if concurrency is None else check_int(concurrency, "concurrency", 1)
+        seconds = to_seconds(shutdown_timeout, "shutdown_timeout")
+        names = None if handlers is None else self._handler_names(handlers)
+        return Dispatcher(self._sessions, slots, loop, handlers=names, shutdown_seconds=seconds)
+
+    def _handler_names(self, handlers: Any) -> set[str]:
+        names = [each.name if isinstance(each, Handler) else each for each in check_iterable(handlers, "handlers")]
+        for name in names:
+            if name not in self._registry.handlers:
+                raise ValueError(
+                    f"unknown handler {name!r}; the app has: {', '.join(self._registry.handlers) or 'none'}"
+                )
+        return set(names)
+
     def lifespan(self, application: object = None) -> contextlib.AbstractAsyncContextManager[None]:
         """Run a worker for the lifetime of an ASGI application, as in `FastAPI(lifespan=app.lifespan)`."""
         return self.worker_async()
 
 
-def _check_retry(retry: object) -> Retry:
-    if not isinstance(retry, Retry):
-        raise TypeError(f"retry must be a Retry, such as Retry(attempts=3), not {retry!r}")
-    return retry
+def _listed(sources: Any) -> Any:
+    """Return an iterable as a list. A generator runs now, in the handler, where it may make calls of its own."""
+    return list(sources) if isinstance(sources, Iterable) and not isinstance(sources, str | bytes) else sources

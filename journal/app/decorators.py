@@ -2,34 +2,46 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
-import random
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
-from journal._core.effects import steps
 from journal._core.effects.protocol import EffectCall, new_call
-from journal._core.jobs import calls
+from journal._core.effects.steps import StepCall
+from journal._core.jobs import direct
+from journal._core.jobs.calls import JobCall
 from journal._core.jobs.execution import Execution
-from journal._core.jobs.options import Policy
-from journal._core.requests import Context, Steps
+from journal._core.jobs.options import LimitUse, Policy
+from journal._core.jobs.replay import QUIET_SECONDS, Turn
+from journal._core.jobs.step_calls import JobStep
+from journal._core.jobs.supervisors import RunTimeoutError
+from journal._core.requests import Context, Log, Steps
 from journal._limits import VALUE_BYTES_MAX
-from journal._records import AT_MOST_ONCE, IDEMPOTENT
+from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
+from journal.app import scope
 from journal.app.functions import Function, is_async, mark_async
+from journal.app.options import Limit, optional_seconds
 from journal.app.session import Session, Sessions
-from journal.errors import Key, NotPerformed
+from journal.errors import Key, NotPerformed, mark_misuse
 from recovery import Intent
 from recovery.retry import to_seconds
 
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 F = TypeVar("F", bound=Callable[..., Any])
+
+Arguments = dict[str, Any]
+
+_SECRET_CHARS_MIN: Final = 8
+"""A shorter string would also match ordinary words and numbers."""
 
 
 class Effect(Protocol[P, R_co]):
@@ -59,22 +71,43 @@ class StepDefinition:
         stored: The parameters whose values are stored.
     """
 
-    kind = "step"
-
-    def __init__(self, function: Function, policy: Policy, key: Any, exclude: Collection[str]) -> None:
-        exclude = [exclude] if isinstance(exclude, str) else list(exclude)
-        function.check_names(exclude, "exclude")
+    def __init__(
+        self,
+        function: Function,
+        policy: Policy,
+        *,
+        key: Any,
+        exclude: Collection[str],
+        limits: list[Limit],
+        run_timeout: Any,
+    ) -> None:
+        self._excluded = [exclude] if isinstance(exclude, str) else list(exclude)
+        function.check_names(self._excluded, "exclude")
         if key is not None and is_async(key):
             raise TypeError(f"key of {function.name!r} must be a plain function, not an async def")
         self.function = function
-        self._excluded = exclude
         self._key = key
         self._key_names = [] if key is None else function.names_taken_by(key, "key")
-        self.policy = msgspec.structs.replace(
-            policy, has_excluded=bool(exclude), key_uses_excluded=any(name in exclude for name in self._key_names)
+        self._run_timeout = optional_seconds(run_timeout, "run_timeout")
+        self._limit_names: dict[LimitUse, list[str]] = {}
+        self.policy = replace(
+            policy,
+            limits=tuple(self._use(limit) for limit in limits),
+            has_excluded=bool(self._excluded),
+            key_uses_excluded=any(name in self._excluded for name in self._key_names),
         )
-        self._bound = [name for name in function.signature.parameters if name not in exclude]
-        self.stored = self._bound if self.kind == "effect" else []
+        self._bound = [name for name in function.signature.parameters if name not in self._excluded]
+        self.stored = self._bound if policy.kind == "effect" else []
+        self._has_warned = False
+
+    def _use(self, limit: Limit) -> LimitUse:
+        by = limit._by  # noqa: SLF001 - private to users
+        if by is None:
+            return LimitUse(limit.name)
+        names = self.function.names_taken_by(by, f"by() of limit {limit.name!r}")
+        use = LimitUse(limit.name, lambda arguments: by(**{name: arguments[name] for name in names}))
+        self._limit_names[use] = names
+        return use
 
     def wrap(self, sessions: Sessions) -> Any:
         """Return the function that replaces the decorated one."""
@@ -85,47 +118,100 @@ class StepDefinition:
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             bound = function.signature.bind(*args, **kwargs)
             bound.apply_defaults()
-            build = partial(self._call, partial(function.call, *args, **kwargs), bound.arguments)
-            return sessions.call_async(function.name, build) if function.is_async else sessions.call(build)
+            run = partial(function.call, *args, **kwargs)
+            in_job = partial(self._call_in_job, run, bound.arguments)
+            directly = partial(self._call_directly, run, bound.arguments)
+            if function.is_async:
+                return scope.call_async(sessions, function.name, in_job, directly)
+            return scope.call(sessions, in_job, directly)
 
         return mark_async(wrapper) if function.is_async else wrapper
 
-    def _key_for(self, arguments: dict[str, Any], execution: Execution | None) -> Key:
+    def _key_for(self, arguments: Arguments, execution: Execution | None) -> Key:
         name = self.function.name
+        parts: Any = ()
         if self._key is not None:
             parts = self._key(**{name: arguments[name] for name in self._key_names})
-            return (name, *parts) if isinstance(parts, tuple) else (name, parts)
+            parts = parts if isinstance(parts, tuple) else (parts,)
+        if self.policy.is_shared:
+            return (name, *parts)
         if execution is None:
-            raise RuntimeError(
-                f"{self.kind} {name!r} was called outside a job; start the handler with submit() and make the call in its "
-                "thread, or declare key= to identify a direct call"
+            fix = "omit scope='job'" if self.policy.is_job_scoped else "declare key="
+            raise mark_misuse(
+                RuntimeError(
+                    f"{self.policy.kind} {name!r} was called outside a job; start the handler with submit() and make the "
+                    f"call in its thread or in one with a copy of its context, or {fix} to identify a direct call"
+                )
             )
-        return execution.job.handler, execution.job.epoch, execution.job.op_id, name
+        return (execution.job.handler, execution.job.epoch, execution.job.op_id, name, *parts)
 
-    def _hide_secrets(self, arguments: dict[str, Any], session: Session, execution: Execution | None) -> Context:
-        """Return a context that masks excluded arguments in error text. The rest of the execution masks them too."""
+    def _hide_secrets(self, arguments: Arguments, ctx: Context) -> Context:
+        """Return a context that also masks this call's excluded arguments in error text."""
         if not self._excluded:
-            return session.ctx
-        mask = _SecretMask([arguments[name] for name in self._excluded], (execution or session).ctx.redact)
-        ctx = msgspec.structs.replace(session.ctx, redact=mask)
-        if execution is not None:
-            execution.ctx = ctx
-        return ctx
+            return ctx
+        return replace(ctx, redact=_SecretMask([arguments[name] for name in self._excluded], ctx.redact))
 
-    def _call(self, run: Any, arguments: dict[str, Any], session: Session, execution: Execution | None) -> Steps[Any]:
-        key, returns = self._key_for(arguments, execution), self.function.codec("return").type
-        ctx = self._hide_secrets(arguments, session, execution)
+    def _warn_if_blocking(self) -> Steps[None]:
+        if not self._has_warned and not self.function.is_async and scope.current_task() is not None:
+            self._has_warned = True
+            advice = "declare it with async def, or call it through asyncio.to_thread()"
+            yield Log("warning", "event_loop_blocked", {self.policy.kind: self.function.name, "advice": advice})
+
+    def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
+        ctx = self._hide_secrets(arguments, session.ctx)
+        call = self._new_step(ctx, self._key_for(arguments, None), run, arguments)
+        yield from self._warn_if_blocking()
+        return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
+
+    def _call_in_job(
+        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
+    ) -> Steps[Any]:
+        execution.ctx = self._hide_secrets(arguments, execution.ctx)
+        run = self._limit_time(run, execution, self._run_timeout, may_cancel=True)
+        call = self._new_step(execution.ctx, self._key_for(arguments, execution), run, arguments)
+        yield from self._warn_if_blocking()
+        return (yield from JobStep(call, self.policy, arguments, execution, turn).run())
+
+    def _new_step(self, ctx: Context, key: Key, run: Callable[[], Any], arguments: Arguments) -> StepCall:
         try:
             request = ctx.codec.fingerprint({name: arguments[name] for name in self._bound})
         except TypeError as error:
             raise TypeError(
                 f"an argument of {self.function.name!r} cannot be compared: {error}; use exclude="
             ) from error
-        if execution is None:
-            return (yield from steps.step(ctx, key, self._body(run), returns, request=request))
-        return (
-            yield from calls.job_step(execution, self.policy, key, self._body(run), returns=returns, request=request)
-        )
+        return StepCall(ctx, key, self._body(run), self.function.codec("return").type, request)
+
+    def _limit_time(
+        self, run: Callable[[], Any], execution: Execution, seconds: float | None, *, may_cancel: bool
+    ) -> Callable[[], Any]:
+        """Apply `run_timeout` in a job. Anything but a coroutine that may be cancelled only makes the job overdue."""
+        if seconds is None:
+            return run
+
+        def run_plain() -> Any:
+            with execution.overdue_after(seconds):
+                return run()
+
+        async def run_to_the_end() -> Any:
+            with execution.overdue_after(seconds):
+                return await run()
+
+        async def run_until_cancelled() -> Any:
+            timeout = asyncio.timeout(seconds)
+            try:
+                with execution.overdue_after(seconds + QUIET_SECONDS):  # It may ignore the cancellation.
+                    async with timeout:
+                        return await run()
+            except Exception as error:
+                if timeout.expired():
+                    raise RunTimeoutError(
+                        f"{self.function.name!r} was cancelled after its run_timeout of {seconds:g} s"
+                    ) from error
+                raise
+
+        if not self.function.is_async:
+            return run_plain
+        return run_until_cancelled if may_cancel else run_to_the_end
 
     def _body(self, run: Callable[[], Any]) -> Callable[[], Any]:
         """Wrap a partial in a plain function, whose signature the core checks much faster."""
@@ -139,14 +225,13 @@ class StepDefinition:
 class EffectDefinition(StepDefinition):
     """A declared effect."""
 
-    kind = "effect"
-
-    def __init__(self, *common: Any, idempotent: Any, grace: Any, run_timeout: Any) -> None:
-        super().__init__(*common)
+    def __init__(self, function: Function, policy: Policy, *, idempotent: Any, grace: Any, **common: Any) -> None:
+        super().__init__(function, policy, **common)
         self._guarantee = AT_MOST_ONCE if idempotent is False else IDEMPOTENT
-        self._durations: dict[str, Any] = durations(grace=grace, run_timeout=run_timeout)
+        self._grace = optional_seconds(grace, "grace", allow_zero=True)
+        self._window = None
         if not isinstance(idempotent, bool):
-            self._durations["idempotency_window"] = to_seconds(idempotent, "idempotent", allow_zero=False)
+            self._window = to_seconds(idempotent, "idempotent", allow_zero=False)
         self._lookup: Any = None
         self._lookup_names: list[str] = []
         self._is_lookup_async = False
@@ -166,8 +251,31 @@ class EffectDefinition(StepDefinition):
         self._lookup, self._lookup_names, self._is_lookup_async = lookup, names, is_async(lookup)
         return lookup
 
-    def _call(self, run: Any, arguments: dict[str, Any], session: Session, execution: Execution | None) -> Steps[Any]:
+    def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
+        key = self._key_for(arguments, None)
+        encoded, request = self._encode(arguments)
+        call = self._new_call(self._hide_secrets(arguments, session.ctx), key, run, arguments.__getitem__, request)
+        yield from self._warn_if_blocking()
+        return (yield from direct.DirectCall(session.app, call, self.policy, encoded, arguments).run())
+
+    def _call_in_job(
+        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
+    ) -> Steps[Any]:
         key = self._key_for(arguments, execution)
+        encoded, request = self._encode(arguments)
+        ctx = execution.ctx = self._hide_secrets(arguments, execution.ctx)
+        seconds = self._run_timeout or ctx.run_timeout
+        run = self._limit_time(run, execution, seconds, may_cancel=self._guarantee is IDEMPOTENT)
+        call = self._new_call(ctx, key, run, arguments.__getitem__, request)
+        known = execution.calls.get(("effect", call.encoded_key))
+        stored = known.record.arguments if known else None
+        if stored and stored != encoded and self._mean_the_same(ctx, stored, request):
+            call.request = None  # The effect stays bound to the stored arguments.
+        yield from self._warn_if_blocking()
+        return (yield from JobCall(call, self.policy, encoded, arguments, execution, turn).run())
+
+    def _encode(self, arguments: Arguments) -> tuple[bytes, Arguments]:
+        """Return the stored arguments as a JSON object, and their values as they read back."""
         encoded, request = {}, {}
         for name in self.stored:
             try:
@@ -178,33 +286,49 @@ class EffectDefinition(StepDefinition):
                     "if it is a client or a secret, name it in exclude="
                 ) from error
             encoded[name] = msgspec.Raw(data)
-        ctx = self._hide_secrets(arguments, session, execution)
-        call = self._new_call(ctx, key, self._body(run), arguments.__getitem__, request)
-        if execution is None:
-            return (yield from calls.DirectCall(call, self.policy, msgspec.json.encode(encoded)).run())
-        return (yield from calls.JobCall(call, self.policy, msgspec.json.encode(encoded), execution).run())
+        return msgspec.json.encode(encoded), request
 
-    def check_stored(self, session: Session, row: Row) -> Steps[None]:
+    def _mean_the_same(self, ctx: Context, stored: bytes, request: Arguments) -> bool:
+        """Return whether stored arguments, read with the current annotations and defaults, equal the new ones.
+
+        Like a field that a model no longer has, an argument that the function no longer has is ignored.
+        """
+        old = _split(stored)
+        bound = self.function.signature.bind_partial()
+        bound.apply_defaults()
+        try:
+            values = {name: self._load(old, name) if name in old else bound.arguments[name] for name in request}
+            return ctx.codec.fingerprint(values) == ctx.codec.fingerprint(request)
+        except (KeyError, TypeError, TypeMismatchError):
+            return False
+
+    def _load(self, stored: dict[str, msgspec.Raw], name: str) -> Any:
+        return self.function.codec(name).load(bytes(stored[name]))
+
+    def check_stored(self, session: Session, row: Row[CallRecord]) -> Steps[None]:
         """Return a generator that reconciles the call in `row`, or runs it if an operator asked for a resend."""
-        stored = msgspec.json.decode(row.record.arguments or b"{}", type=dict[str, msgspec.Raw])
+        stored = _split(row.record.arguments or b"{}")
         if not row.record.resend and not stored.keys() >= set(self._lookup_names):
-            return calls.skip_lookup(row, session.ctx.now())
-
-        def argument(name: str) -> Any:
-            return self.function.codec(name).load(bytes(stored[name]))
+            return direct.skip_lookup(row, session.ctx.now())
 
         def resend() -> Any:
             try:
                 self.function.check_names(stored, "the stored call")
                 bound = self.function.signature.bind_partial()
-                bound.arguments.update({name: argument(name) for name in stored})
+                bound.arguments.update({name: self._load(stored, name) for name in stored})
                 self.function.signature.bind(*bound.args, **bound.kwargs)
             except (TypeError, TypeMismatchError) as error:
                 raise NotPerformed(f"the stored arguments no longer fit the function: {error}") from error
             return self.function.call(*bound.args, **bound.kwargs)
 
-        call = self._new_call(session.ctx, decode_key(row.record.key), self._body(resend), argument, None)
-        return calls.StoredCall(call, self.policy).run(row, random.random())  # noqa: S311 - jitter
+        # A limit whose `by` function needs an excluded argument cannot be applied.
+        limits = tuple(use for use in self.policy.limits if stored.keys() >= set(self._limit_names.get(use, ())))
+        needed = {name for use in limits for name in self._limit_names.get(use, ())}
+        call = self._new_call(session.ctx, decode_key(row.record.key), resend, partial(self._load, stored), None)
+        policy = replace(self.policy, limits=limits)
+        return direct.StoredCall(
+            session.app, call, policy, row, lambda: {name: self._load(stored, name) for name in needed}
+        ).run()
 
     def _new_call(self, ctx: Context, key: Key, run: Any, argument: Callable[[str], Any], request: Any) -> EffectCall:
         def look_up(_: object) -> Any:
@@ -213,27 +337,24 @@ class EffectDefinition(StepDefinition):
         async def look_up_async(signal: object) -> Any:
             return await look_up(signal)
 
-        reconcile = None if self._lookup is None else look_up_async if self._is_lookup_async else look_up
-        intent = Intent(key, run, reconcile, request, self.function.codec("return").type, **self._durations)
+        reconcile = None
+        if self._lookup is not None:
+            reconcile = look_up_async if self._is_lookup_async else look_up
+        intent = Intent(
+            key=key,
+            run=self._body(run),
+            reconcile=reconcile,
+            request=request,
+            returns=self.function.codec("return").type,
+            grace=self._grace,
+            run_timeout=self._run_timeout,
+            idempotency_window=self._window,
+        )
         return new_call(ctx, intent, self._guarantee)
 
 
-def durations(**options: Any) -> dict[str, float]:
-    """Return the `grace`, `run_timeout` and `wait_timeout` of `options` in seconds, omitting any that are unset."""
-    names = [name for name in ("grace", "run_timeout", "wait_timeout") if options.get(name) is not None]
-    return {name: to_seconds(options[name], name, allow_zero=name != "run_timeout") for name in names}
-
-
-def exception_types(value: Any, option: str) -> tuple[type[Exception], ...]:
-    """Convert one exception class, or several, to a tuple. `option` names the argument in the `TypeError`."""
-    types = tuple(value) if isinstance(value, tuple | list | set) else (value,)
-    if not all(isinstance(member, type) and issubclass(member, Exception) for member in types):
-        raise TypeError(f"{option} must be a subclass of Exception or a tuple of them, not {value!r}")
-    return types
-
-
-_SECRET_CHARS_MIN: Final = 8
-"""A shorter string would also match ordinary words and numbers."""
+def _split(arguments: bytes) -> dict[str, msgspec.Raw]:
+    return msgspec.json.decode(arguments, type=dict[str, msgspec.Raw])
 
 
 class _SecretMask:

@@ -14,7 +14,7 @@ from journal._codec.keys import check_name
 from journal._codec.payloads import Codec, TypeCodec
 from journal._core.validation import is_coroutine_function
 
-_NAME_BYTES_MAX: Final = 240
+NAME_BYTES_MAX: Final = 240
 """The limit on a handler's, effect's or step's name, which must fit into index keys and a saved cursor's name."""
 
 
@@ -24,7 +24,7 @@ class Function:
     def __init__(self, function: Callable[..., Any], name: str | None, codec: Codec) -> None:
         if not callable(function):
             raise TypeError(f"expected a function to decorate, not {function!r}; pass options by keyword")
-        self.name = check_name(getattr(function, "__name__", None) if name is None else name, "name", _NAME_BYTES_MAX)
+        self.name = check_name(getattr(function, "__name__", None) if name is None else name, "name", NAME_BYTES_MAX)
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{self.name!r} is a generator function; return a value instead of yielding it")
         self.call = function

@@ -7,37 +7,71 @@ import contextlib
 import functools
 import math
 import time
-from collections.abc import Callable
-from datetime import timedelta
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from functools import partial
 from typing import Any, Generic, TypeVar
 from uuid import UUID
 
 import msgspec
 
+from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
-from journal._core.jobs import changes, waits
-from journal._core.jobs.reading import find_job, info_of
-from journal._core.log import append, outbox
-from journal._core.log.schemas import Schema
+from journal._core.jobs import changes, children, messages, reading, waits
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.reading import JobName
+from journal._core.jobs.replay import Turn
+from journal._core.jobs.submissions import Item, Submitter
+from journal._core.log import outbox
 from journal._core.requests import Read, Steps
-from journal._limits import OP_ID_BYTES_MAX
+from journal._core.validation import check_bool, check_iterable
+from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX
+from journal._records import JobRecord, OutboxRow
 from journal._runtime.threads import POLL_SECONDS, LoopWakeup, Wakeup
-from journal._store import Row
+from journal._store import Reader, Row
+from journal.app import scope
 from journal.app.functions import Function
 from journal.app.session import Session, Sessions
-from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError
+from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError, mark_misuse
 from journal.values import JobInfo
-from recovery.retry import to_seconds
+from recovery.retry import Duration, to_seconds
 
 T = TypeVar("T")
 Operation = TypeVar("Operation")
 Returned = TypeVar("Returned")
 Result = TypeVar("Result")
 
+_Action = Callable[[Session, Execution | None, Turn | None], Steps[T]]
+"""Returns the generator for an action. It gets the execution and the turn if a handler has asked for the action."""
+
+
+def _act(sessions: Sessions, action: _Action[T]) -> T:
+    """Run an action that affects jobs. In a handler it counts as a call, so a suspended job cannot take it."""
+    if job := scope.acting_scope(sessions):
+        result: T = job.call(partial(action, job.session))
+        return result
+    session = sessions.get()
+    return session.run(action(session, None, None))
+
+
+async def _act_async(sessions: Sessions, action: _Action[T]) -> T:
+    if job := scope.acting_scope(sessions):
+        result: T = await job.call_async(partial(action, job.session))
+        return result
+    session = await sessions.get_async()
+    return await session.run_async(action(session, None, None))
+
 
 class Handler(Generic[Operation, Returned, Result]):
-    """A function that is decorated with `App.handler`. For an `async def`, `Returned` is a coroutine for `Result`."""
+    """A function that is decorated with `App.handler` or `App.schedule`.
+
+    For an `async def`, `Returned` is a coroutine for `Result`.
+
+    Attributes:
+        name: The handler's name.
+        stream: The stream whose operations it handles.
+    """
 
     def __init__(self, sessions: Sessions, function: Function, stream: str) -> None:
         functools.update_wrapper(self, function.call, updated=())
@@ -56,68 +90,140 @@ class Handler(Generic[Operation, Returned, Result]):
         returned: Returned = self._function.call(*args, **kwargs)
         return returned
 
-    def submit(self, operation: Operation, *, id: str | UUID, connection: Any = None) -> Job[Result]:
+    def submit(
+        self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
+    ) -> Job[Result]:
         """Append an operation durably, and return this handler's job for it. A worker or `App.recover` runs the job.
 
         Every handler of the stream gets a job. Submitting an equal operation with the same `id` changes nothing.
 
-        With a `connection`, the operation is part of that connection's transaction, as in `Journal.enqueue`. The job exists
-        once the transaction commits. If the operation is refused then, the job's methods raise `OperationRefusedError`.
+        If a handler submits a new operation without a `connection`, its jobs are *children* of that handler's job. The
+        submission is recorded like an effect, so a replay neither repeats it nor compares the operation.
+
+        Args:
+            operation: The handler's argument.
+            id: Identifies the operation in the stream.
+            delay: A duration, or a `datetime` with a time zone, before which the jobs do not start. Only the delay of
+                the first submission counts.
+            connection: Makes the operation part of this connection's transaction, as in `Journal.enqueue`. The job
+                exists once the transaction commits. If the operation is refused then, the job's methods raise
+                `OperationRefusedError`.
 
         Raises:
             InvalidOperationError: The operation does not match the handler's annotation.
             IdentityConflictError: The `id` belongs to a different operation.
+            ValueError: The handler is retired, or `delay` is negative or has no time zone.
         """
-        self._sessions.check_not_suspended()
-        session = self._sessions.get()
-        if connection is not None:
-            entry = session.handle.enqueue(connection, self.stream, (id, operation), "", self._schema(session))
-            return Job(self._sessions, self._function, self.job(id).id, None, outbox_id=entry)
-        return session.run(self._submit(session, operation, id))
+        return self._submit([(id, operation)], delay, connection)[0]
 
-    async def submit_async(self, operation: Operation, *, id: str | UUID, connection: Any = None) -> Job[Result]:
+    @scope.tracked
+    async def submit_async(
+        self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
+    ) -> Job[Result]:
         """Act like `submit` without blocking the event loop."""
-        self._sessions.check_not_suspended()
+        return (await self._submit_async([(id, operation)], delay, connection))[0]
+
+    def submit_all(self, items: Iterable[tuple[str | UUID, Operation]], *, connection: Any = None) -> list[Job[Result]]:
+        """Act like `submit` for `(id, operation)` pairs, and return their jobs in order. All or none are committed."""
+        return self._submit(items, None, connection)
+
+    @scope.tracked
+    async def submit_all_async(
+        self, items: Iterable[tuple[str | UUID, Operation]], *, connection: Any = None
+    ) -> list[Job[Result]]:
+        """Act like `submit_all` without blocking the event loop."""
+        return await self._submit_async(items, None, connection)
+
+    def _submit(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
+        items = _check_items(pairs)
+        if connection is None:
+            return _act(self._sessions, partial(self._append, items, delay))
+        entries = _act(self._sessions, partial(self._outbox_entries, items, delay))
+        return self._enqueued(items, entries, self._sessions.get().handle.enqueue(connection, entries))
+
+    async def _submit_async(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
+        items = _check_items(pairs)
+        if connection is None:
+            return await _act_async(self._sessions, partial(self._append, items, delay))
+        entries = await _act_async(self._sessions, partial(self._outbox_entries, items, delay))
         session = await self._sessions.get_async()
-        if connection is not None:
-            entry = await session.handle.enqueue_async(
-                connection, self.stream, (id, operation), "", self._schema(session)
-            )
-            return Job(self._sessions, self._function, self.job(id).id, None, outbox_id=entry)
-        return await session.run_async(self._submit(session, operation, id))
+        return self._enqueued(items, entries, await session.handle.enqueue_async(connection, entries))
 
-    def _schema(self, session: Session) -> Schema | None:
-        return session.handlers[self.name].schema if session.handle.hooks.schema.type_codec.type is Any else None
+    def _submitter(self, session: Session) -> Submitter:
+        if self.name not in session.app.handlers:  # It was declared while the calling job was running.
+            session = self._sessions.get()
+        hooks, handler = session.handle.hooks, session.app.handlers[self.name]
+        is_untyped = hooks.schema.type_codec.type is Any or handler.schedule is not None
+        return Submitter(session.ctx, hooks, handler, handler.schema if is_untyped else hooks.schema)
 
-    def _submit(self, session: Session, operation: Operation, id: str | UUID) -> Steps[Job[Result]]:
-        hooks, schema = session.handle.hooks, self._schema(session)
-        (added,) = yield from append.append(session.ctx, hooks, self.stream, [(id, operation)], "", None, schema)
-        session.notify(self.name, added.op_id)
-        return Job(self._sessions, self._function, added.op_id, added.epoch)
+    def _append(
+        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None
+    ) -> Steps[list[Job[Result]]]:
+        submitter = self._submitter(session)
+        if execution is None or turn is None:
+            epochs = yield from submitter.submit(items, delay)
+        else:
+            epochs = yield from submitter.submit_children(execution, turn, items, delay)
+        session.note_submission(self.stream)
+        return [self._job(op_id, epoch) for (op_id, _), epoch in zip(items, epochs, strict=True)]
+
+    def _outbox_entries(
+        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None
+    ) -> Steps[list[OutboxRow]]:
+        submitter = self._submitter(session)
+        entries = yield from submitter.outbox_entries(items, delay)
+        if execution is not None and turn is not None:
+            yield from submitter.before_enqueue(execution, turn, items)
+        return entries
+
+    def _enqueued(self, items: list[Item], entries: list[OutboxRow], entry_ids: list[int]) -> list[Job[Result]]:
+        by_id = {entry.op_id: entry_id for entry, entry_id in zip(entries, entry_ids, strict=True)}
+        return [self._job(op_id, None, by_id[op_id]) for op_id, _ in items]
 
     def job(self, id: str | UUID) -> Job[Result]:
         """Return the job with an `id` in the stream's current epoch, without checking that it exists."""
-        return Job(self._sessions, self._function, check_name(id, "op_id", OP_ID_BYTES_MAX), None)
+        return self._job(check_name(id, "op_id", OP_ID_BYTES_MAX), None)
+
+    def _job(self, op_id: str, epoch: int | None, outbox_id: int = 0) -> Job[Result]:
+        return Job(self._sessions, self._function, JobName(self.name, op_id, epoch, self.stream), outbox_id)
+
+
+def _check_items(pairs: Any) -> list[Item]:
+    """Return `(id, operation)` pairs with valid IDs. In a job, a generator of pairs may itself make calls."""
+    pairs = list(pairs) if isinstance(pairs, Iterable) and not isinstance(pairs, str | bytes) else pairs
+    items: list[Item] = []
+    try:
+        for pair in check_iterable(pairs, "items"):
+            if not isinstance(pair, tuple | list) or len(pair) != 2:
+                raise TypeError(f"items must be pairs of an ID and an operation, but item {len(items)} is not")
+            items.append((check_name(pair[0], "op_id", OP_ID_BYTES_MAX), pair[1]))
+    except (TypeError, ValueError) as error:
+        mark_misuse(error)
+        raise
+    return items
 
 
 class Job(Generic[Result]):
-    """One handler applied to one operation. Each method raises `JobNotFoundError` if there is no such job."""
+    """One handler applied to one operation. Each method raises `JobNotFoundError` if there is no such job.
 
-    def __init__(
-        self, sessions: Sessions, function: Function, id: str, epoch: int | None, *, outbox_id: int = 0
-    ) -> None:
-        self.handler = function.name
-        self.id = id
+    Attributes:
+        handler: The handler's name.
+        id: The ID with which the operation was submitted.
+    """
+
+    def __init__(self, sessions: Sessions, function: Function, name: JobName, outbox_id: int = 0) -> None:
+        self.handler = name.handler
+        self.id = name.op_id
         self._sessions = sessions
         self._function = function
+        self._name = name
         self._outbox_id = outbox_id
-        self._find = functools.partial(find_job, handler=function.name, op_id=id, epoch=epoch)
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of handler {self.handler!r}>"
 
     def info(self) -> JobInfo:
-        """Return the job's current state."""
+        """Return the job's current state. In a handler, this is not recorded, so a replay may see another state."""
         session = self._sessions.get()
         return typed_info(session.run(self._read(session)), self._function)
 
@@ -126,125 +232,204 @@ class Job(Generic[Result]):
         session = await self._sessions.get_async()
         return typed_info(await session.run_async(self._read(session)), self._function)
 
-    def result(self, timeout: float | timedelta | None = None) -> Result:
+    def result(self, timeout: Duration | None = None) -> Result:
         """Wait until a worker in any process completes the job, and return the handler's return value.
+
+        In a handler, this is a durable wait that holds no thread. It then keeps waiting while this job is parked, and
+        takes no `timeout`; use `App.wait_any` for that.
 
         Raises:
             JobParkedError: The job needs an operator.
             JobConflictError: The result was erased.
             JobCancelledError: The job was cancelled.
             TimeoutError: `timeout` has passed, in real time. The job is not affected.
-            RuntimeError: The caller is a job, or would block the event loop of a worker.
+            TypeError: A handler has passed a `timeout`.
+            RuntimeError: The caller is an effect or step of a job, or would block the event loop of a worker.
         """
+        if caller := scope.job_scope(self._sessions):
+            result: Result = caller.call(partial(self._wait_in_job, caller.session, timeout))
+            return result
         deadline, session = self._deadline(timeout), self._sessions.get()
         while True:
-            with session.waiters.add((self.handler, self.id), (wakeup := Wakeup()).set) as waiter:
+            wakeup = Wakeup()
+            with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = session.run(self._read(session))
-                if not (seconds := self._time_to_wait(row, deadline)):
+                seconds = self._time_to_wait(row, deadline)
+                if not seconds:
                     return self._value(row)
                 if any(worker.is_on_own_loop() for worker in session.workers.copy()):
                     raise RuntimeError("result() would block the worker's event loop; await result_async() instead")
                 session.waiters.poll(waiter, row)
                 wakeup.wait(min(seconds, POLL_SECONDS))
 
-    async def result_async(self, timeout: float | timedelta | None = None) -> Result:  # noqa: ASYNC109 - as in result
+    @scope.tracked
+    async def result_async(self, timeout: Duration | None = None) -> Result:  # noqa: ASYNC109 - as in result
         """Act like `result` without blocking the event loop."""
+        if caller := scope.job_scope(self._sessions):
+            result: Result = await caller.call_async(partial(self._wait_in_job, caller.session, timeout))
+            return result
         deadline, session = self._deadline(timeout), await self._sessions.get_async()
         while True:
-            with session.waiters.add((self.handler, self.id), (wakeup := LoopWakeup()).set) as waiter:
+            wakeup = LoopWakeup()
+            with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = await session.run_async(self._read(session))
-                if not (seconds := self._time_to_wait(row, deadline)):
+                seconds = self._time_to_wait(row, deadline)
+                if not seconds:
                     return self._value(row)
                 session.waiters.poll(waiter, row)
                 await wakeup.wait(None if timeout is None else seconds)
 
-    def deliver(self, name: str, value: Any = None) -> bool:
-        """Store the value for the job's `App.wait_for(name)`, before or after that wait starts.
+    def _wait_in_job(self, session: Session, timeout: Any, execution: Execution, turn: Turn) -> Steps[Result]:
+        if timeout is not None:
+            raise TypeError("result() takes no timeout in a job; first call app.wait_any(name, [job], timeout=...)")
+        row = yield from waits.wait_for_job(execution, turn, self._name, partial(find_jobs, session))
+        if row.record.status == "cancelled":
+            raise JobCancelledError(self.handler, self.id, row.record.reason)
+        try:
+            return self._value(row)
+        except TypeError as error:
+            raise execution.park("code-changed", error) from None
 
-        Return `False` if a different value was delivered, the wait's timeout was recorded, or the job finished first.
+    def deliver(self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None) -> bool:
+        """Store a value for the job's `App.wait_for(name)`, before or after that wait starts.
+
+        Args:
+            name: The name of the wait.
+            value: Plain JSON, or an instance of a class that can be stored.
+            id: Identifies the value, such as the ID of a webhook's event. Values with different IDs queue up, and each
+                `wait_for` takes the next. A repeated ID adds nothing. Without an ID, only the first value of a name
+                counts, so a job that waits in a loop needs IDs.
+            connection: Makes the delivery part of this connection's transaction, as in `Handler.submit`. The answer is
+                then always true.
+
+        Returns:
+            `False` if another value came first under the same ID, or if the job has finished. Without an ID, also if
+            a wait of this name has timed out.
 
         Raises:
-            TypeError: The value is neither plain JSON nor an instance of a class that can be stored.
+            TypeError: The value cannot be stored.
         """
-        return self._change(waits.deliver, name, value)
+        if connection is None:
+            return self._change(partial(self._deliver, name, value, id))
+        entry = _act(self._sessions, partial(self._outbox_entry, name, value, id))
+        self._sessions.get().handle.enqueue(connection, entry)
+        return True
 
-    async def deliver_async(self, name: str, value: Any = None) -> bool:
+    @scope.tracked
+    async def deliver_async(
+        self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None
+    ) -> bool:
         """Act like `deliver` without blocking the event loop."""
-        return await self._change_async(waits.deliver, name, value)
+        if connection is None:
+            return await self._change_async(partial(self._deliver, name, value, id))
+        entry = await _act_async(self._sessions, partial(self._outbox_entry, name, value, id))
+        session = await self._sessions.get_async()
+        await session.handle.enqueue_async(connection, entry)
+        return True
 
-    def retry(self) -> bool:
+    def _deliver(self, name: str, value: Any, event_id: Any, session: Session, find: reading.Find) -> Steps[bool]:
+        return messages.deliver(session.ctx, find, messages.new_event(session.ctx, name, value, event_id))
+
+    def _outbox_entry(
+        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, _: Turn | None
+    ) -> Steps[list[OutboxRow]]:
+        entry = messages.outbox_entry(self._name, messages.new_event(session.ctx, name, value, event_id))
+        if execution is not None:
+            yield from execution.confirm_claim()
+        return [] if execution is not None and execution.is_dry else [entry]
+
+    def retry(self, *, accept_changes: bool = False) -> bool:
         """Make a parked job due, with fresh retry budgets. Return `False` if it is not parked.
 
         This never repeats an uncertain or permanently failed effect. Use `Journal.resolve` for those.
+
+        With `accept_changes`, a job that is parked as `diverged` need no longer call the effects that it has recorded
+        so far. Check first that the new path may follow those effects.
         """
-        return self._change(changes.retry)
+        return self._change(partial(_retry, accept_changes))
 
-    async def retry_async(self) -> bool:
+    @scope.tracked
+    async def retry_async(self, *, accept_changes: bool = False) -> bool:
         """Act like `retry` without blocking the event loop."""
-        return await self._change_async(changes.retry)
+        return await self._change_async(partial(_retry, accept_changes))
 
-    def cancel(self, reason: str = "") -> bool:
-        """Prevent any further effect of the job from starting. Return `False` if the job had already finished.
+    def cancel(self, reason: str = "", *, children: bool = False) -> bool:
+        """Prevent any further effect of the job from starting. Return `False` if there was nothing to cancel.
 
         A running effect finishes and is recorded, and workers still reconcile an open intent.
+
+        With `children`, all unfinished descendants are cancelled too before the call returns, even if this job has
+        finished. If the process dies meanwhile, a worker cancels the rest.
         """
-        return self._change(changes.cancel, reason)
+        return self._change(partial(_cancel, reason, children))
 
-    async def cancel_async(self, reason: str = "") -> bool:
+    @scope.tracked
+    async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
         """Act like `cancel` without blocking the event loop."""
-        return await self._change_async(changes.cancel, reason)
+        return await self._change_async(partial(_cancel, reason, children))
 
-    def _change(self, change: Callable[..., Steps[bool]], *arguments: Any) -> bool:
-        self._sessions.check_not_suspended((self.handler, self.id))
-        session = self._sessions.get()
-        answer = session.run(self._drained(session, lambda: change(session.ctx, self._find, *arguments)))
-        session.notify(self.handler, self.id)
+    def _change(self, change: Callable[[Session, reading.Find], Steps[bool]]) -> bool:
+        action = partial(self._apply, change)
+        if caller := self._own_scope():
+            return caller.session.run(action(caller.session, caller.execution, None))
+        return _act(self._sessions, action)
+
+    async def _change_async(self, change: Callable[[Session, reading.Find], Steps[bool]]) -> bool:
+        action = partial(self._apply, change)
+        if caller := self._own_scope():
+            return await caller.session.run_async(action(caller.session, caller.execution, None))
+        return await _act_async(self._sessions, action)
+
+    def _own_scope(self) -> scope.JobScope | None:
+        """Return the caller's scope if it is this very job, which may change itself even while it is being suspended."""
+        caller = scope.acting_scope(self._sessions)
+        if caller is not None and (caller.execution.job.handler, caller.execution.job.op_id) == (self.handler, self.id):
+            return caller
+        return None
+
+    def _apply(
+        self,
+        change: Callable[[Session, reading.Find], Steps[bool]],
+        session: Session,
+        execution: Execution | None,
+        _: Turn | None,
+    ) -> Steps[bool]:
+        if execution is not None and execution.is_dry:
+            return True
+
+        def find(reader: Reader) -> Row[JobRecord]:
+            if execution is not None:
+                execution.check_claim(reader.get([keys.JOBS + execution.key])[0])
+            return reading.find_job(reader, self._name)
+
+        answer = yield from _with_outbox(session, self._outbox_id, partial(change, session, find))
+        session.waiters.notify((self.handler, self.id))
+        session.note_change()
         return answer
 
-    async def _change_async(self, change: Callable[..., Steps[bool]], *arguments: Any) -> bool:
-        self._sessions.check_not_suspended((self.handler, self.id))
-        session = await self._sessions.get_async()
-        answer = await session.run_async(self._drained(session, lambda: change(session.ctx, self._find, *arguments)))
-        session.notify(self.handler, self.id)
-        return answer
-
-    def _drained(self, session: Session, steps: Callable[[], Steps[T]]) -> Steps[T]:
-        """Run `steps()`. If the job is not found, move the outbox's operations to the log and try once more."""
-        if self._outbox_id:
-            yield from outbox.drain_entry(session.ctx, session.handle.hooks, self._outbox_id)
-        with contextlib.suppress(JobNotFoundError):
-            return (yield from steps())
-        yield from outbox.drain(session.ctx, session.handle.hooks)
-        return (yield from steps())
-
-    def _read(self, session: Session) -> Steps[Row]:
-        return self._drained(session, self._look_up)
-
-    def _look_up(self) -> Steps[Row]:
-        row: Row = yield Read(self._find)
+    def _read(self, session: Session) -> Steps[Row[JobRecord]]:
+        (row,) = yield from find_jobs(session, [self._name], self._outbox_id)
         return row
 
-    def _deadline(self, timeout: float | timedelta | None) -> float:
-        self._sessions.reject_in_job("result()")
+    def _deadline(self, timeout: Duration | None) -> float:
+        scope.reject_in_call(self._sessions, "result()")
         return math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
 
-    def _time_to_wait(self, row: Row, deadline: float) -> float:
+    def _time_to_wait(self, row: Row[JobRecord], deadline: float) -> float:
         """Return the seconds until the deadline, or 0 if the job has completed. Raise the errors of `result`."""
         job = row.record
         if job.status == "completed":
             return 0
-        if error := {"parked": JobParkedError, "cancelled": JobCancelledError}.get(job.status):
-            raise error(self.handler, self.id, job.reason, job.error)
-        if (remaining := deadline - time.monotonic()) <= 0:
-            advice = ""
-            if job.status == "pending" and job.order and job.due_at is None:
-                advice = "; an earlier job with the same ordered_by value has not finished"
-            elif job.status == "pending":
-                advice = "; check that a worker is running, or call recover()"
-            raise TimeoutError(f"job {self.id!r} of handler {self.handler!r} is still {job.status}{advice}")
+        if job.status == "parked":
+            raise JobParkedError(self.handler, self.id, job.reason, job.error)
+        if job.status == "cancelled":
+            raise JobCancelledError(self.handler, self.id, job.reason, job.error)
+        remaining = deadline - time.monotonic()
+        if remaining <= 0:
+            raise TimeoutError(f"job {self.id!r} of handler {self.handler!r} is still {job.status}{_advice(job)}")
         return remaining
 
-    def _value(self, row: Row) -> Result:
+    def _value(self, row: Row[JobRecord]) -> Result:
         if not row.record.result:
             raise JobConflictError(self.handler, self.id, "it completed, but its result was erased")
         try:
@@ -254,9 +439,60 @@ class Job(Generic[Result]):
         return result
 
 
-def typed_info(row: Row, function: Function | None) -> JobInfo:
+def job_name(sessions: Sessions, job: Any, role: str) -> JobName:
+    """Return the name of a `Job` of the app that has `sessions`. An error refers to any other value as `role`."""
+    if not isinstance(job, Job):
+        raise TypeError(f"{role} must be a Job, not {job!r}")
+    if job._sessions is not sessions:  # noqa: SLF001 - of the same module
+        raise ValueError(f"{job!r} belongs to another app; let that job deliver an event instead")
+    return job._name  # noqa: SLF001 - of the same module
+
+
+def _retry(accept_changes: Any, session: Session, find: reading.Find) -> Steps[bool]:
+    check_bool(accept_changes, "accept_changes")
+    return changes.retry(session.ctx, find, accept_changes=accept_changes)
+
+
+def _cancel(reason: Any, with_children: Any, session: Session, find: reading.Find) -> Steps[bool]:
+    check_bool(with_children, "children")
+    cancel = children.cancel_with_children if with_children else changes.cancel
+    return cancel(session.ctx, find, check_name(reason, "reason", REASON_BYTES_MAX, empty=True))
+
+
+def _advice(job: JobRecord) -> str:
+    if job.status != "pending":
+        return ""
+    if keys.is_behind(job):
+        return "; an earlier job with the same ordered_by value has not finished"
+    return "; check that a worker is running and that no limit or pause holds the job, or call recover()"
+
+
+def _with_outbox(session: Session, outbox_id: int, steps: Callable[[], Steps[T]]) -> Steps[T]:
+    """Run `steps()`. If a job is not found, move the outbox's operations to the log and try once more."""
+    if outbox_id:
+        yield from outbox.drain_entry(session.ctx, session.handle.hooks, outbox_id)
+    with contextlib.suppress(JobNotFoundError):
+        return (yield from steps())
+    yield from outbox.drain(session.ctx, session.handle.hooks)
+    return (yield from steps())
+
+
+def find_jobs(session: Session, names: Sequence[JobName], outbox_id: int = 0) -> Steps[list[Row[JobRecord]]]:
+    """Read jobs. Raise `JobNotFoundError` if one does not exist."""
+
+    def read() -> Steps[list[Row[JobRecord]]]:
+        rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
+        for name, row in zip(names, rows, strict=True):
+            if row is None:
+                raise JobNotFoundError(name.handler, name.op_id)
+        return list(rows)
+
+    return _with_outbox(session, outbox_id, read)
+
+
+def typed_info(row: Row[JobRecord], function: Function | None) -> JobInfo:
     """Return a job's state, with its result decoded as the handler's return type if possible."""
-    info = info_of(row)
+    info = reading.info_of(row)
     if function is not None and row.record.result:
         with contextlib.suppress(TypeMismatchError):
             return msgspec.structs.replace(info, result=function.codec("return").load(row.record.result))

@@ -2,25 +2,135 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
-from typing import Any
+from contextlib import AbstractContextManager
+from datetime import datetime
+from typing import Any, Literal, Protocol
 
 import msgspec
 
-from journal.app.decorators import EffectDefinition
+from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration
+from journal._core.log.schemas import Schema
+from journal._core.requests import Context
 from journal.app.functions import Function
-from journal.app.session import Sessions
+from journal.app.options import Limit
 from journal.values import JobInfo
 
 
-class Registry(msgspec.Struct):
-    """An app's decorated functions and hooks. `declared` has the result of `declaration()` for each effect and step."""
+class Callee(Protocol):
+    """A declared effect or step. `stored` has the parameters whose values are stored."""
 
-    sessions: Sessions
-    handlers: dict[str, Function] = {}
-    effects: dict[str, EffectDefinition] = {}
-    declared: set[str] = set()
-    hooks: list[Callable[[JobInfo], contextlib.AbstractContextManager[Any]]] = []
-    lookup_hooks: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
+    function: Function
+    policy: Policy
+    stored: list[str]
+
+
+class HandlerDefinition(msgspec.Struct, frozen=True):
+    """A declared handler. `options` has the fields of `HandlerSpec`, apart from the name and the schema."""
+
+    function: Function
+    options: dict[str, Any]
+
+    @property
+    def parameter(self) -> list[str]:
+        """The name of the function's first parameter, in a list."""
+        return [*self.function.signature.parameters][:1]
+
+    def spec(self, ctx: Context, default: Schema) -> HandlerSpec:
+        """Return the handler's options for an open journal, whose `operation=` type is that of `default`."""
+        if self.options.get("schedule"):
+            schema = Schema(ctx.codec, datetime, {}, ctx.redact)
+        elif (annotation := self.function.codec(self.parameter[0]).type) is Any:
+            schema = default
+        else:
+            schema = Schema(ctx.codec, annotation, default.upcasts, ctx.redact)
+        return HandlerSpec(name=self.function.name, schema=schema, **self.options)
+
+    def call(self, operation: Any) -> Any:
+        """Call the function with a decoded operation. A tick is converted to the schedule's time zone."""
+        if schedule := self.options.get("schedule"):
+            operation = operation.astimezone(schedule.zone)
+        return self.function.call(operation)
+
+
+class Registry(msgspec.Struct):
+    """An app's decorated functions, limits and hooks, by name where they have one.
+
+    Attributes:
+        version: Increases with each declaration, so that the app's next use saves it.
+        replays: Whether each job is replayed once more before it completes, as in tests.
+    """
+
+    handlers: dict[str, HandlerDefinition] = {}
+    callees: dict[str, Callee] = {}
+    limits: dict[str, Limit] = {}
+    job_hooks: list[Callable[[JobInfo], AbstractContextManager[Any]]] = []
+    lookup_hooks: list[Callable[[], AbstractContextManager[Any]]] = []
+    error_hooks: list[Callable[[BaseException, JobInfo | None], Any]] = []
     retention_seconds: float | None = None
+    replays: bool = False
+    version: int = 0
+    _limit_users: dict[str, str] = {}
+
+    def add_handler(self, definition: HandlerDefinition) -> None:
+        """Declare a handler. Raise `ValueError` if its name is taken."""
+        name = definition.function.name
+        definition.function.check_types(definition.parameter, is_final=False)
+        if name in self.handlers:
+            raise ValueError(f"a handler named {name!r} is already declared; pass a unique name=")
+        self._note_users(definition.options["limits"], "handlers")
+        self.handlers[name] = definition
+        self.version += 1
+
+    def add_callee(self, callee: Callee) -> None:
+        """Declare an effect or step. Raise `ValueError` if its name is taken."""
+        name = callee.function.name
+        callee.function.check_types(callee.stored, is_final=False)
+        if name in self.callees:
+            raise ValueError(f"an effect or step named {name!r} is already declared; pass a unique name=")
+        self._note_users(callee.policy.limits, "calls")
+        self.callees[name] = callee
+        self.version += 1
+
+    def add_limit(self, limit: Limit) -> None:
+        """Declare a limit. Raise `ValueError` if its name is taken."""
+        if limit.name in self.limits:
+            raise ValueError(f"a limit named {limit.name!r} is already declared; share that object, or use a new name")
+        self.limits[limit.name] = limit
+        self.version += 1
+
+    def check_limits(self, option: Any) -> list[Limit]:
+        """Return the limits that a `limit=` option names."""
+        if option is None:
+            return []
+        limits = list(option) if isinstance(option, list | tuple) else [option]
+        for limit in limits:
+            if not isinstance(limit, Limit):
+                raise TypeError(f"limit must be the result of app.limit() or a list of them, not {limit!r}")
+            own = self.limits.get(limit.name)
+            if own is None or own._bounds is not limit._bounds:  # noqa: SLF001 - `by` copies the limit
+                raise ValueError(f"limit {limit.name!r} belongs to another app; declare it with this app's limit()")
+        return limits
+
+    def _note_users(self, uses: tuple[LimitUse, ...], users: Literal["handlers", "calls"]) -> None:
+        """Raise `ValueError` if a limit would count both. A job could then wait for the slot that it holds itself."""
+        for use in uses:
+            if self._limit_users.get(use.name, users) != users:
+                raise ValueError(f"limit {use.name!r} cannot serve both handlers and calls; declare a second limit")
+        self._limit_users.update({use.name: users for use in uses})
+
+    def check_types(self) -> None:
+        """Raise `TypeError` if an annotation still cannot be resolved or stored."""
+        for callee in list(self.callees.values()):
+            callee.function.check_types(callee.stored, is_final=True)
+        for handler in list(self.handlers.values()):
+            handler.function.check_types(handler.parameter, is_final=True)
+
+    def effect_names(self) -> list[str]:
+        """Return the names of the effects."""
+        return [name for name, callee in self.callees.copy().items() if callee.policy.kind == "effect"]
+
+    def declarations(self) -> frozenset[str]:
+        """Return the result of `declaration` for each effect and step."""
+        policies = [callee.policy for callee in self.callees.copy().values()]
+        return frozenset(declaration(each.kind, each.name, each.is_keyed, each.is_job_scoped) for each in policies)

@@ -29,7 +29,7 @@ from journal.cli.streams import streams
 from journal.cli.ui import ui
 from journal.cli.vacuum import vacuum
 from journal.cli.verify import verify
-from journal.cli.worker import worker
+from journal.cli.worker import check, worker
 
 DISTRIBUTION = "effect-journal"
 
@@ -116,7 +116,7 @@ def journal(
 
 _COMMANDS: dict[str, tuple[Callable[..., None], ...]] = {
     "Get started": (demo,),
-    "Run": (worker,),
+    "Run": (worker, check),
     "Operate": (
         status,
         ui,
@@ -126,6 +126,8 @@ _COMMANDS: dict[str, tuple[Callable[..., None], ...]] = {
         job_commands.retry,
         job_commands.cancel,
         job_commands.deliver,
+        job_commands.pause,
+        job_commands.resume,
         job_commands.retire,
     ),
     "Inspect": (stats, streams, log, effects, verify, audit, export),

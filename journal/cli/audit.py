@@ -21,7 +21,7 @@ import typer
 
 from journal import Journal, LogEntry
 from journal._codec.keys import key_text
-from journal._runtime.logs import JOB_EVENTS
+from journal._core.maintenance.entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal.cli import common
 from journal.cli.progress import ProgressCallback, ignore_progress, progress
 
@@ -38,13 +38,14 @@ EVENTS: Final = {
     "released": "effect_unresolved",
     "cleared": "effect_cleared",
     "late": "effect_reported_late",
-    **JOB_EVENTS,
-    "erased": "job_erased",
-    "durability/call": "call_recorded",
-    "durability/event": "event_delivered",
-    "expired": "wait_expired",
 }
-"""The log event for each record kind, effect phase or job status."""
+"""The log event for each kind of record that is not an app's, and for each phase of an effect."""
+_COMMIT_EVENTS: Final = {
+    *EVENTS.values(),
+    *JOB_EVENTS.values(),
+    "job_erased",
+    *(event for _, event in APP_EVENTS.values()),
+}
 _WARNING_PHASES: Final = {"uncertain", "failed", "released", "late"}
 _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "handler")
 """Fields compared for every line that refers to a position."""
@@ -141,7 +142,7 @@ def discrepancies(
 ) -> Iterator[Discrepancy]:
     """Yield the differences between the journal and `lines`, which are grouped by position."""
     head, first, last = j.head(), min(lines), max(lines)
-    info_events = {event for name, event in EVENTS.items() if name not in _WARNING_PHASES}
+    info_events = _COMMIT_EVENTS - {EVENTS[phase] for phase in _WARNING_PHASES}
     has_info = any(
         line.event in info_events and "error" not in line.fields for found in lines.values() for line in found
     )
@@ -156,7 +157,7 @@ def discrepancies(
             problem = _compare(line, entry, expected)
             if problem:
                 yield Discrepancy(entry.position, problem, line.path, line.number)
-        is_warning = fields.get("phase") in _WARNING_PHASES or fields.get("error")
+        is_warning = fields.get("phase") in _WARNING_PHASES or (fields.get("error") and not fields.get("is_due"))
         needs_line = ("phase" in fields or "status" in fields) and (has_info or is_warning)
         if needs_line and all(line.event != expected for line in matching):
             yield Discrepancy(
@@ -169,10 +170,8 @@ def discrepancies(
 
 def _event_of(entry: LogEntry) -> str | None:
     fields = entry.fields
-    if entry.kind == "durability/event" and not fields.keys() & {"value", "erased"}:
-        return EVENTS["expired"]
-    if "status" in fields:
-        return EVENTS["erased" if fields["reason"] == "erased" and "erased" in fields else fields["status"]]
+    if entry.kind in APP_KINDS:
+        return app_event(entry.kind, fields)[1]
     return EVENTS.get(fields.get("phase", entry.kind))
 
 
@@ -221,7 +220,7 @@ def _read_log(path: Path, journal_id: str) -> Iterator[Line | None]:
                 event = event.partition(" ")[0]
                 # A failed reconcile writes no record. Its line has the intent's position and no attempt.
                 reconcile_failed = event == EVENTS["released"] and "attempt" not in fields
-                reports_commit = event in EVENTS.values() and not reconcile_failed
+                reports_commit = event in _COMMIT_EVENTS and not reconcile_failed
                 yield Line(str(path), number, event if reports_commit else "", fields)
 
 

@@ -1,9 +1,9 @@
-"""`journal jobs`, `retry`, `cancel`, `deliver`, `retire` and `erase`."""
+"""`journal jobs`, `retry`, `cancel`, `deliver`, `pause`, `resume`, `retire` and `erase`."""
 
 from __future__ import annotations
 
 import shlex
-from typing import Annotated
+from typing import Annotated, Any, cast
 
 import typer
 
@@ -14,6 +14,8 @@ from journal.cli import actions, common
 JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
 OptionalJobId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The job's ID.", show_default=False)]
 HandlerName = Annotated[str | None, typer.Option("--handler", metavar="NAME", help="Select only this handler's jobs.")]
+_Kind = Annotated[str, typer.Argument(metavar="KIND", help="`handler` or `effect`.")]
+_Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the handler or effect.")]
 
 
 def jobs(
@@ -67,6 +69,9 @@ def retry(
     job_id: OptionalJobId = None,
     *,
     every: Annotated[bool, typer.Option("--all", help="Retry all parked jobs.")] = False,
+    accept_changes: Annotated[
+        bool, typer.Option("--accept-changes", help="Let a diverged job go on without its recorded effects.")
+    ] = False,
     reason: actions.Reason,
     handler: HandlerName = None,
     position: actions.Position = None,
@@ -86,7 +91,14 @@ def retry(
         else:
             found = [_find(admin, job_id, handler)]
         for job in found:
-            applied = admin.retry(job.handler, job.id, actor=actor, reason=reason, expected_position=position)
+            applied = admin.retry(
+                job.handler,
+                job.id,
+                actor=actor,
+                reason=reason,
+                accept_changes=accept_changes,
+                expected_position=position,
+            )
             _report(admin, job, None if applied or every else "only a parked job can be retried", as_json)
             if applied and job.reason == "uncertain":
                 common.warn(
@@ -98,6 +110,7 @@ def cancel(
     path: common.JournalPath,
     job_id: JobId,
     *,
+    children: Annotated[bool, typer.Option("--children", help="Also cancel the job's descendants.")] = False,
     reason: actions.Reason,
     handler: HandlerName = None,
     position: actions.Position = None,
@@ -111,7 +124,9 @@ def cancel(
     """
     with actions.open_admin(path, log) as admin:
         job = _find(admin, job_id, handler)
-        applied = admin.cancel(job.handler, job.id, actor=actor, reason=reason, expected_position=position)
+        applied = admin.cancel(
+            job.handler, job.id, actor=actor, reason=reason, children=children, expected_position=position
+        )
         _report(admin, job, None if applied else "the job had already finished", as_json)
 
 
@@ -121,6 +136,9 @@ def deliver(
     name: Annotated[str, typer.Argument(metavar="EVENT", help="The name that the job passes to `wait_for`.")],
     value: Annotated[str, typer.Argument(metavar="[JSON]", help="The event's value.")] = "null",
     *,
+    event_id: Annotated[
+        str | None, typer.Option("--id", metavar="ID", help="Identifies the value. Values with different IDs queue up.")
+    ] = None,
     reason: actions.Reason,
     handler: HandlerName = None,
     position: actions.Position = None,
@@ -137,13 +155,59 @@ def deliver(
         job = _find(admin, job_id, handler)
         try:
             applied = admin.deliver(
-                job.handler, job.id, name, parsed, actor=actor, reason=reason, expected_position=position
+                job.handler,
+                job.id,
+                name,
+                parsed,
+                actor=actor,
+                reason=reason,
+                event_id=event_id,
+                expected_position=position,
             )
         except TypeError as error:
             common.fail(str(error))
         _report(admin, job, None if applied else "a different value, the timeout or the job's end came first", as_json)
         if job.reason == "event" and job.wait != name:
             common.warn(f"the event {name!r} was stored, but the job is waiting for {job.wait!r}")
+
+
+def pause(
+    path: common.JournalPath,
+    kind: _Kind,
+    name: _Name,
+    *,
+    reason: actions.Reason,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Stop a handler's jobs, or an effect's attempts, from starting. Running ones finish."""
+    with actions.open_admin(path, log) as admin:
+        changed = admin.pause(cast("Any", kind), name, actor=actor, reason=reason)
+    _report_pause(kind, name, "paused", changed, as_json)
+
+
+def resume(
+    path: common.JournalPath,
+    kind: _Kind,
+    name: _Name,
+    *,
+    reason: actions.Reason,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """End a pause of a handler or an effect."""
+    with actions.open_admin(path, log) as admin:
+        changed = admin.resume(cast("Any", kind), name, actor=actor, reason=reason)
+    _report_pause(kind, name, "active", changed, as_json)
+
+
+def _report_pause(kind: str, name: str, state: str, changed: bool, as_json: bool) -> None:
+    if as_json:
+        common.print_json({"kind": kind, "name": name, "state": state, "changed": changed})
+    else:
+        common.print_line(f"{kind} {name!r} is {'now' if changed else 'already'} {state}")
 
 
 def retire(

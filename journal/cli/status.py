@@ -44,6 +44,13 @@ def _print_status(admin: Admin, current: Status) -> None:
         common.print_line("The outbox has entries but no worker. Start `journal worker` or call recover().")
     if current.restore_unconfirmed:
         common.print_line("The journal was restored, and starts no new effect until the restore is confirmed.")
+    for pause in current.pauses:
+        since = common.format_time(pause.at)
+        common.print_line(f"The {pause.kind} {pause.name!r} was paused by {pause.actor} at {since}: {pause.reason}")
+    if current.overdue:
+        common.print_line(f"Overdue jobs: {current.overdue:,} (past a run_timeout or cancelled, and still in a call)")
+    if current.duplicates:
+        common.print_line(f"Known duplicates: {current.duplicates:,} (see `journal late`)")
     if current.outbox or current.refused:
         age = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
         common.print_line(f"Outbox entries: {current.outbox:,} waiting{age}, {current.refused:,} refused")

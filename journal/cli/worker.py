@@ -1,4 +1,4 @@
-"""`journal worker`."""
+"""`journal worker` and `journal check`: the commands that import an application."""
 
 from __future__ import annotations
 
@@ -13,11 +13,22 @@ from typing import Annotated
 import typer
 
 from journal import App
-from journal.cli.common import AsJson, fail, handle_errors, print_json, print_line
+from journal.cli.common import EXIT_FOUND, AsJson, fail, handle_errors, print_json, print_line
+from journal.cli.progress import progress
+
+_Target = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
 
 
 def worker(
-    target: Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App to run, such as `shop.tasks:app`.")],
+    target: _Target,
+    *,
+    handlers: Annotated[
+        list[str] | None,
+        typer.Option("--handler", metavar="NAME", help="Run only this handler's jobs. May be repeated."),
+    ] = None,
+    concurrency: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Run N jobs at once, instead of the app's number.")
+    ] = None,
     shutdown_timeout: Annotated[float, typer.Option(min=0, help="Seconds to wait for running effects on exit.")] = 30,
     as_json: AsJson = False,
 ) -> None:
@@ -36,16 +47,42 @@ def worker(
         for number in (signal.SIGINT, signal.SIGTERM):
             stack.callback(signal.signal, number, signal.signal(number, stop))
         try:
-            stack.enter_context(app.worker(shutdown_timeout))
+            stack.enter_context(app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency))
         except (TypeError, ValueError) as error:
             fail(str(error))
+        session = app._sessions.current()  # noqa: SLF001 - `app.journal` would wait for the database
+        location = session and session.journal.path
         if as_json:
-            print_json({"event": "worker_started", "journal": app.journal.path})
+            print_json({"event": "worker_started", "journal": location})
         else:
-            print_line(f"running the jobs of {target} in {app.journal.path}; press Ctrl+C to stop")
+            where = f"in {location}" if location else "once the database can be reached"
+            print_line(f"running the jobs of {target} {where}; press Ctrl+C to stop")
         sys.stdout.flush()
         while not received:
             time.sleep(0.1)
+
+
+def check(target: _Target, as_json: AsJson = False) -> None:
+    """Replay the unfinished jobs against new code, before you deploy it.
+
+    No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, or if
+    the journal has a handler that the code lacks.
+    """
+    app = _import_app(target)
+    with handle_errors(), progress("replaying jobs", hidden=as_json) as on_progress:
+        try:
+            findings = list(app.check(progress=lambda done, _: on_progress(done)))
+        except (TypeError, ValueError) as error:
+            fail(str(error))
+    for finding in findings:
+        if as_json:
+            print_json(finding)
+        else:
+            print_line(finding.problem)
+    if findings:
+        raise typer.Exit(EXIT_FOUND)
+    if not as_json:
+        print_line("no problems found")
 
 
 def _import_app(target: str) -> App:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+import math
+from datetime import datetime, timedelta
 from typing import Final
 
 from journal import App
+from journal._core.validation import to_deadline
+from journal.admin import Admin
+from journal.app.scope import reject_in_job
+from journal.app.worker.dispatcher import Dispatcher
 
 _NANOSECONDS: Final = 1_000_000_000
 _START: Final = 1_767_225_600 * _NANOSECONDS
 _SECONDS_MAX: Final = 2**63 // _NANOSECONDS
 """About 292 years, the range of a 64-bit count of nanoseconds."""
 _JUMPS_MAX: Final = 1_000
-"""The most times that `fast_forward` moves the clock, in case a job sleeps in an endless loop."""
+"""The most times that `fast_forward` moves the clock without progress, in case a job sleeps in an endless loop."""
 
 
 class ManualClock:
@@ -47,24 +52,48 @@ class ManualClock:
         self.now += round(seconds * _NANOSECONDS)
 
 
-def fast_forward(app: App, clock: ManualClock) -> None:
+def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | float | None = None) -> None:
     """Call `app.recover()` and move the app's clock to the next due time, until no job is waiting for a time.
 
-    This skips ahead through the sleeps, retry delays, grace periods and `wait_for` timeouts of all jobs.
+    This skips ahead through the sleeps, delays, rate limits, retries, grace periods and timeouts of all jobs.
+
+    Args:
+        app: The app, whose `clock` option must be `clock`.
+        clock: The clock to move.
+        until: A `datetime` with a time zone, or a duration from now. The clock then also stops at every tick of every
+            schedule, and ends at this time.
 
     Raises:
-        RuntimeError: If a job is still waiting after the clock was moved 1,000 times.
+        RuntimeError: `until` is not given, and 1,000 moves of the clock have not reduced the unfinished jobs.
     """
-    for _ in range(_JUMPS_MAX):
-        app.recover()
-        due = [job.due_at for job in app.jobs(status="waiting") if job.due_at is not None]
-        if not due:
+    sessions = app._sessions  # noqa: SLF001 - private to users
+    reject_in_job(sessions, "fast_forward()")
+    end = None if until is None else max(clock.now, to_deadline(until, "until", clock.now))
+    jumps, unfinished = 0, math.inf
+    while True:
+        worker = Dispatcher(sessions, app._concurrency)  # noqa: SLF001 - private to users
+        worker.recover()
+        due = worker.next_due(with_ticks=end is not None)
+        if end is not None:
+            due = None if clock.now >= end else min(due or end, end)
+        if due is None:
             return
-        clock.now = max(clock.now, min(due))
-    raise RuntimeError(
-        f"jobs are still waiting after the clock was advanced {_JUMPS_MAX} times; "
-        "pass the app's own clock, or call clock.advance() if a job never finishes"
-    )
+        if end is None or due <= clock.now:
+            if jumps % _JUMPS_MAX == 0:
+                unfinished = _check_progress(app, unfinished)
+            jumps += 1
+        clock.now = max(clock.now, due)
+
+
+def _check_progress(app: App, before: float) -> int:
+    """Return the number of jobs that are pending or waiting. Raise `RuntimeError` unless it is less than `before`."""
+    status = Admin(app.journal).status()
+    if status.pending + status.waiting >= before:
+        raise RuntimeError(
+            f"jobs are still waiting after the clock was advanced {_JUMPS_MAX} times; "
+            "pass the app's own clock, or pass until= if a job never finishes"
+        )
+    return status.pending + status.waiting
 
 
 def is_duration(seconds: object) -> bool:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from journal import Key
 from journal._codec.keys import decode_key, encode_key
-from journal._core.requests import Reconcile, Run, Steps
+from journal._core.requests import Reconcile, Run, Steps, Together
 from journal._runtime.async_driver import AsyncDriver
 from journal._runtime.logs import EventLog
 from journal._runtime.singleflight import enclosing_calls
@@ -18,7 +18,13 @@ from journal._runtime.sync_driver import SyncDriver
 from journal._store import Decision, Write
 
 _DRIVERS: Final[tuple[Any, ...]] = (SyncDriver, AsyncDriver)
-_STEP_NAMES: Final[dict[type, str]] = {Write: "commit", Decision: "commit", Run: "run", Reconcile: "reconcile"}
+_STEP_NAMES: Final[dict[type, str]] = {
+    Write: "commit",
+    Decision: "commit",
+    Together: "commit",
+    Run: "run",
+    Reconcile: "reconcile",
+}
 
 
 def watch_steps(callback: Callable[[str, object], None]) -> None:

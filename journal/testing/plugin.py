@@ -43,16 +43,22 @@ def isolate_app() -> Iterator[Callable[..., ManualClock]]:
 
     The call returns the app's `ManualClock`. The options are those of `App`. `concurrency` defaults to 1, so that
     `App.recover` runs plain handlers in the test's thread.
+
+    Each job is replayed once more before it completes, so a handler that would take a different path after a crash is
+    parked as `diverged` in its first test. Its code outside effects and steps therefore runs twice. Pass `replay=False`
+    to turn this off.
     """
     from journal.testing.clock import ManualClock
     from journal.testing.memory import temporary_directory
 
     with contextlib.ExitStack() as stack:
 
-        def isolate(app: App, *, clock: ManualClock | None = None, concurrency: int = 1, **options: Any) -> ManualClock:
+        def isolate(
+            app: App, *, clock: ManualClock | None = None, concurrency: int = 1, replay: bool = True, **options: Any
+        ) -> ManualClock:
             clock = clock or ManualClock()
             location = stack.enter_context(temporary_directory()) / "journal"
-            stack.enter_context(app.override(location, clock=clock, concurrency=concurrency, **options))
+            stack.enter_context(app.override(location, clock=clock, concurrency=concurrency, replay=replay, **options))
             return clock
 
         yield isolate

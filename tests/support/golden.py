@@ -49,22 +49,30 @@ def build(directory: Path) -> None:
         j.vacuum()
 
 
+@patch("traceback.walk_tb", lambda _: [])  # File names are not part of the format.
 def build_app(directory: Path) -> None:
     """Create such a journal with the records of an `App`."""
     app = journal.App(
         directory, concurrency=1, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), redact=lambda _: "text"
     )  # Wording is not part of the format.
-    charge = app.effect(name="charge", key=lambda order: order)(lambda order: 6 // order)
+    provider = app.limit("provider", rate=(100, 1))
+    charge = app.effect(name="charge", key=lambda order: order, limit=provider)(lambda order: 6 // order)
     quote = app.step(name="quote")(lambda order: order)
 
-    @app.handler("orders", ordered_by=lambda order: order)
+    app.schedule(3600, name="hourly")(lambda at: None)
+
+    @app.handler("orders", ordered_by=lambda order: order, labels=lambda order: {"order": str(order)})
     def fulfil(order: int) -> list[int]:
         return [charge(quote(order)), app.wait_for("approval", timeout=60)]
 
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
         fulfil.submit(1, id="completed").deliver("approval", 1)
+    session = app._sessions.get()
+    session.app.process = "host:1"
+    session.ctx.monotonic = lambda: 0
     with contextlib.closing(app):
         fulfil.submit(2, id="waiting")
+        fulfil.submit(4, id="delayed", delay=60)
         fulfil.submit(0, id="parked")
         fulfil.submit(3, id="cancelled").cancel("fraud")
         app.recover()
@@ -75,6 +83,7 @@ def build_app(directory: Path) -> None:
         app.recover()
         admin.erase("fulfil", "erased", actor="ann", reason="request")
         admin.resolve(("charge", "direct"), journal.NotPerformed("lost"), resend=True, actor="ann", reason="ticket")
+        admin.pause("effect", "charge", actor="ann", reason="ticket")
 
 
 def replica_rows(directory: Path) -> dict[str, str]:

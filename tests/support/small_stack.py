@@ -78,7 +78,9 @@ def check_raw_json_and_the_limit() -> None:
 
 if __name__ == "__main__":
     # The values are built and freed in the main thread, so that only the journal runs on the small stack.
-    checks = [partial(assert_rejected, *case) for depth in (130, 250, 900, 2_000) for case in deep_values(depth)]
+    checks: list[Callable[[], None]] = [
+        partial(assert_rejected, *case) for depth in (130, 250, 900, 2_000) for case in deep_values(depth)
+    ]
     threading.stack_size(STACK_BYTES)
     with ThreadPoolExecutor(1) as pool:
         for check in [*checks, check_raw_json_and_the_limit]:

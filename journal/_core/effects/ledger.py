@@ -192,6 +192,11 @@ def is_permanent(entry: _records.EffectEntry) -> bool:
     return entry.via is _records.VIA_RUN and entry.reason == "permanent"
 
 
+def is_final(entry: _records.EffectEntry) -> bool:
+    """Return whether an effect is settled or has failed permanently, so that only an operator can change it."""
+    return entry.phase in SETTLED or is_permanent(entry)
+
+
 def phase_of(state: _store.Row[_records.EffectEntry] | None) -> str:
     """Return the public name of a state's phase, or "none"."""
     phase = _records.CLEARED if state is None else state.record.phase

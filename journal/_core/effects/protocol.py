@@ -87,6 +87,7 @@ from journal.errors import (
     JournalUnavailableError,
     Key,
     NotPerformed,
+    RetryAfter,
     error_text,
 )
 from journal.values import Accepted, Found, Uncertain
@@ -97,10 +98,18 @@ _OUTCOME: Final = SpaceClass.OUTCOME
 
 
 class Supervisor(Protocol):
-    """Callbacks with which `App` commits an effect's intent and outcome, and classifies its exceptions."""
+    """Callbacks with which `App` commits an effect's intent and outcome, calls its lookup and classifies exceptions."""
 
     wait_seconds: float | None
     """How long to wait for another process that runs the effect. `None` means `wait_timeout`."""
+
+    may_repeat: bool
+    """False if even an idempotent effect has to be looked up now instead of repeated."""
+    probes: bool
+    """Whether to treat the journal as an unconfirmed restore for this call."""
+
+    def look_up(self, request: Reconcile) -> Steps[Any]:
+        """Yield `request` and return its answer, or raise `Suspended` if the answer must not be used."""
 
     def commit_intent(self, write: Write) -> Steps[Any]:
         """Commit a write whose last record is an intent, or raise `Suspended` if the effect must not run."""
@@ -301,6 +310,10 @@ class EffectCall(msgspec.Struct):
         fields = (self.encoded_key, now, state.position if state else 0, now, 0, self.guarantee, 0, self.request)
         return EffectEntry(FAILED, *fields, self.operation, reason="passed")
 
+    def grace(self) -> int:
+        """Return the `grace` that a new intent gets, in nanoseconds."""
+        return nanoseconds(self.ctx.grace if self.intent.grace is None else self.intent.grace)
+
     def _intent_event(self, state: Row | None) -> EffectEntry:
         ctx, intent = self.ctx, self.intent
         now = ctx.now()
@@ -358,7 +371,8 @@ class EffectCall(msgspec.Struct):
     def _verdict(self, state: Row | None, owner: OwnerStatus | None) -> Steps[Verdict]:
         restored = (yield Read(read_restored)) if self.ctx.store.is_restored else None
         self.incarnation = restored.incarnation if restored else ""
-        is_unconfirmed = restored is not None and not restored.confirmed_at
+        probes = self.supervisor is not None and self.supervisor.probes
+        is_unconfirmed = probes or (restored is not None and not restored.confirmed_at)
         phase = ledger.phase_of(state)
         if state is None or phase == "none" or (state.record.reason == "passed" and state.record.via is None):
             return decide("none", False, is_unconfirmed)
@@ -366,11 +380,13 @@ class EffectCall(msgspec.Struct):
             phase = "in_flight"
         elif phase in ("intent", "failed") and ledger.may_have_happened(state.record):
             phase = "open"
-        is_unconfirmed = restored is not None and is_unconfirmed and state.position <= restored.head
+        is_unconfirmed = probes or (restored is not None and is_unconfirmed and state.position <= restored.head)
         return decide(phase, self._is_repeatable(state.record), is_unconfirmed)
 
     def _is_repeatable(self, entry: EffectEntry) -> bool:
         if self.guarantee is AT_MOST_ONCE or has_succeeded(entry):
+            return False
+        if self.supervisor is not None and not self.supervisor.may_repeat:
             return False
         window = self.intent.idempotency_window
         return window is None or self.ctx.now() < entry.first_at + nanoseconds(window)
@@ -571,13 +587,15 @@ class EffectCall(msgspec.Struct):
             self.has_called = True
             try:
                 seconds = to_seconds(self.intent.reconcile_timeout, "reconcile_timeout")
-                answer = _check_answer((yield Reconcile(reconcile, entry, seconds)))
-            except NotPerformed as error:
-                absence = error
+                request = Reconcile(reconcile, entry, seconds)
+                answer = (yield from self.supervisor.look_up(request)) if self.supervisor else (yield request)
+                _check_answer(answer)
             except Exception as error:  # noqa: BLE001 - chained
-                reason = "reconcile-timeout" if isinstance(error, DeadlineError) else "reconcile-failed"
-                yield from self._stay_open(state, reason, error)
-                return None
+                if not isinstance(error, NotPerformed) or isinstance(error, RetryAfter):
+                    reason = "reconcile-timeout" if isinstance(error, DeadlineError) else "reconcile-failed"
+                    yield from self._stay_open(state, reason, error)
+                    return None
+                absence = error
 
         if answer is not None:
             value = answer.proof if isinstance(answer, Found) else answer
@@ -675,7 +693,7 @@ def running_owner(ctx: Context, state: Row) -> Steps[OwnerStatus | None]:
         if lease is not None:
             lease.release()
             return None
-    owner: OwnerStatus | None = yield Read(methodcaller("owner_status", entry.owner))
+    owner: OwnerStatus | None = yield Read(lambda _: ctx.store.owner_status(entry.owner))
     return None if owner is None or owner.is_silent else owner
 
 
@@ -709,8 +727,8 @@ def has_succeeded(entry: EffectEntry) -> bool:
     return entry.phase is RELEASED and entry.reason == "proof-rejected"
 
 
-def _check_answer(answer: Any) -> Any:
-    """Return the result of `reconcile`. Raise `TypeError` if it is a bool, zero or empty, and so ambiguous."""
+def _check_answer(answer: Any) -> None:
+    """Raise `TypeError` if the result of `reconcile` is a bool, zero or empty, and so ambiguous."""
     is_number = isinstance(answer, Number)
     is_empty = answer == 0 if is_number else isinstance(answer, Sized) and len(answer) == 0
     if is_empty or answer is True:
@@ -718,7 +736,6 @@ def _check_answer(answer: Any) -> Any:
             f"reconcile returned {answer!r}, which is ambiguous; return None if the effect was not found, "
             "or Found(value) to record this value as the proof"
         )
-    return answer
 
 
 def _quiet_at(entry: EffectEntry, owner: OwnerStatus | None) -> int | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from operator import methodcaller
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -15,69 +15,111 @@ from journal._core.requests import Acquire, CallbackError, Context, Read, Run, S
 from journal._core.validation import check_function, describe_mistake
 from journal._limits import VALUE_BYTES_MAX
 from journal._records import ERASED, StepRecord
-from journal._store import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
+from journal._store import PRUNED, STEPS, Conflict, Receipt, Row, Write, digest, shorten
 from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError
 
 
-def step(
-    ctx: Context,
-    key: Any,
-    body: Callable[[], Any],
-    returns: Any,
-    *,
-    request: bytes | None = None,
-    commit: Callable[[Write], Steps[Any]] | None = None,
-) -> Steps[Any]:
-    """Return a step's recorded result, running `body` first if there is none. See `Journal.step`.
+class StepSupervisor(Protocol):
+    """Callbacks with which `App` admits a step's run and commits its result."""
 
-    `App` passes two more arguments. `request` is the fingerprint of the step's arguments, which must match any recorded
-    fingerprint. `commit` commits the write of the result, and can add records to it.
+    def before_run(self) -> Steps[None]:
+        """Raise `Suspended` if the step must not run now."""
+
+    def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit the write that records the result."""
+
+    def may_cancel(self) -> bool:
+        """Return whether the cancellation of the caller stops a running coroutine."""
+
+
+class StepCall:
+    """One call of a step, with its validated arguments.
+
+    `request` is the fingerprint of the arguments of an `App`'s step, which must match any recorded fingerprint.
     """
-    encoded_key = encode_key(key)
-    check_function(body, "body", (), ctx.is_async)
-    codec = ctx.codec.of(returns, "returns")
-    row_key = STEPS + shorten(encoded_key)
-    keys = (row_key, PRUNED + digest(row_key))
 
-    def read() -> Steps[Row | None]:
-        row: Row | None
+    def __init__(
+        self, ctx: Context, key: Any, body: Callable[[], Any], returns: Any, request: bytes | None = None
+    ) -> None:
+        self.ctx = ctx
+        self.key = key
+        self.encoded_key = encode_key(key)
+        check_function(body, "body", (), ctx.is_async)
+        self._body = body
+        self._codec = ctx.codec.of(returns, "returns")
+        self._request = request
+        self._row_key = STEPS + shorten(self.encoded_key)
+        self._keys = (self._row_key, PRUNED + digest(self._row_key))
+
+    def read(self) -> Steps[Row[StepRecord] | None]:
+        """Read the recorded result."""
+        row: Row[StepRecord] | None
         try:
-            row, tombstone = yield Read(methodcaller("get", keys))
+            row, tombstone = yield Read(methodcaller("get", self._keys))
         except CorruptRecordError as error:
-            raise CorruptRecordError(error.position, error.reason, key) from error
+            raise CorruptRecordError(error.position, error.reason, self.key) from error
         if tombstone is not None:
-            raise EffectPrunedError(key, tombstone.position)
+            raise EffectPrunedError(self.key, tombstone.position)
         return row
 
-    def run() -> Steps[Row | None]:
+    def settle(self, supervisor: StepSupervisor | None = None, *, is_new: bool = False) -> Steps[Row[StepRecord]]:
+        """Return the result, running the step if there is none. With `is_new`, assume so without reading."""
+        while True:
+            row = None
+            if lease := (yield Acquire(self._row_key, self.key)):
+                try:
+                    if not is_new:
+                        row = yield from self.read()
+                    if row is None:
+                        row = yield from self._run(supervisor)
+                except Exception as error:
+                    lease.release(error)
+                    raise
+                finally:
+                    lease.release()
+            if row is None:  # Another caller has run it.
+                row = yield from self.read()
+            if row is not None:
+                return row
+            is_new = False
+
+    def _run(self, supervisor: StepSupervisor | None) -> Steps[Row[StepRecord] | None]:
+        if supervisor is not None:
+            yield from supervisor.before_run()
         try:
-            value = yield Run(body)
+            value = yield Run(self._body, None, supervisor.may_cancel if supervisor else None)
         except Exception as error:
             raise CallbackError(error) from error
         try:
-            record = StepRecord(encoded_key, ctx.now(), codec.dump(value, VALUE_BYTES_MAX)[0], request)
+            data, _ = self._codec.dump(value, VALUE_BYTES_MAX)
         except ValueRejectedError as error:
             problem = describe_mistake("body", value) or error
-            raise TypeError(f"the result of step {key!r} cannot be stored: {problem}") from error
-        write = Write(dict.fromkeys(keys, 0), [record])
-        result = (yield from commit(write)) if commit else (yield write)
-        return None if isinstance(result, Conflict) else Row(row_key, result.position, record)
+            raise TypeError(f"the result of step {self.key!r} cannot be stored: {problem}") from error
+        record = StepRecord(self.encoded_key, self.ctx.now(), data, self._request)
+        write = Write(dict.fromkeys(self._keys, 0), [record])
+        result = (yield from supervisor.commit_result(write)) if supervisor else (yield write)
+        return None if isinstance(result, Conflict) else Row(self._row_key, result.position, record)
 
-    row = None
-    while row is None and (row := (yield from read())) is None:
-        if lease := (yield Acquire(row_key, key)):
-            try:
-                row = (yield from read()) or (yield from run())
-            except Exception as error:
-                lease.release(error)
-                raise
-            finally:
-                lease.release()
-    if request is not None and row.record.request not in (None, request):
-        raise EffectConflictError(key, "the step was recorded with different arguments; use another key, or exclude=")
-    if row.record.value == ERASED:
-        raise EffectPrunedError(key, row.position)
-    try:
-        return codec.load(row.record.value)
-    except (TypeMismatchError, msgspec.DecodeError) as error:
-        raise unreadable_result(key, codec, row.position, error) from error
+    def check_request(self, row: Row[StepRecord]) -> None:
+        """Raise `EffectConflictError` if the result was recorded for other arguments."""
+        if self._request is not None and row.record.request not in (None, self._request):
+            problem = "the step was recorded with different arguments; use another key, or exclude="
+            raise EffectConflictError(self.key, problem)
+
+    def value(self, row: Row[StepRecord]) -> Any:
+        """Decode a result."""
+        if row.record.value == ERASED:
+            raise EffectPrunedError(self.key, row.position)
+        try:
+            return self._codec.load(row.record.value)
+        except (TypeMismatchError, msgspec.DecodeError) as error:
+            raise unreadable_result(self.key, self._codec, row.position, error) from error
+
+
+def step(ctx: Context, key: Any, body: Callable[[], Any], returns: Any) -> Steps[Any]:
+    """Return a step's recorded result, running `body` first if there is none. See `Journal.step`."""
+    call = StepCall(ctx, key, body, returns)
+    row = yield from call.read()
+    if row is None:
+        row = yield from call.settle()
+    return call.value(row)

@@ -1,320 +1,341 @@
-"""Calls of an `App`'s effects and steps: directly, in a job, or by a worker from stored arguments.
-
-The effect protocol decides whether an effect runs. This module adds stored arguments, retry budgets and replay.
-"""
+"""Calls of an `App`'s effects in a job. The effect protocol decides whether an effect runs; this adds retries and replay."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from operator import methodcaller
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal._codec.keys import decode_key, encode_key
-from journal._core.effects import steps
-from journal._core.effects.ledger import (
-    SETTLED,
-    is_open,
-    is_permanent,
-    may_have_happened,
-    phase_of,
-    read_effect,
-    record_of,
-)
+from journal import errors
+from journal._codec.keys import decode_key
+from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, running_owner
-from journal._core.jobs import changes
-from journal._core.jobs.execution import Caller, Execution
+from journal._core.jobs import late_successes
+from journal._core.jobs.blocking import block_delayed
+from journal._core.jobs.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.options import Policy
-from journal._core.requests import CallbackError, Read, Steps, Suspended
-from journal._core.validation import nanoseconds
-from journal._records import IDEMPOTENT, UNCERTAIN, CallRecord
-from journal._store import JOBS, Row, Write
-from journal.errors import (
-    EffectConflictError,
-    EffectFailedError,
-    EffectInFlightError,
-    EffectUncertainError,
-    EffectUnresolvedError,
-    Key,
-    NotPerformed,
-)
+from journal._core.jobs.permits import Delayed, Permit
+from journal._core.jobs.recording import Update
+from journal._core.jobs.replay import Turn, call_id, first_position
+from journal._core.jobs.supervisors import AppCall, Budget
+from journal._core.requests import CallbackError, Read, Reconcile, Steps, Suspended
+from journal._records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
+from journal._store import Conflict, Receipt, Row, Write, read_restored
+
+_LOOKUP_OVERDUE_SECONDS: Final = 30
+"""A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
+
+State = Row[EffectEntry]
 
 
-class _Call:
-    """The base of an app's effect calls, and their `Supervisor`. By default it allows a lookup, but not a run."""
-
-    wait_seconds: float | None = 0
-
-    def __init__(self, call: EffectCall, policy: Policy) -> None:
-        self.call = call
-        self.policy = policy
-
-    def classify(self, error: Exception) -> str | None:
-        if isinstance(error, self.policy.permanent):
-            return "permanent"
-        return "not-performed" if isinstance(error, (NotPerformed, *self.policy.not_performed)) else None
-
-    def commit_intent(self, write: Write) -> Steps[Any]:
-        if write.records[:-1]:  # Keep the lookup's finding that the last attempt was not performed.
-            yield replace(write, records=write.records[:-1])
-        raise Suspended
-
-    def commit_success(self, write: Write) -> Steps[Any]:
-        return (yield write)
-
-    def _settle(self, hint: Row | None) -> Steps[Row]:
-        return replace(self.call, supervisor=self, hint=hint).settle()
-
-    def _value(self, state: Row) -> Any:
-        result = self.call.result(state)
-        return result if self.call.guarantee is IDEMPOTENT else result.proof
-
-    def _uncertain(self, state: Row | None) -> Any:
-        if self.policy.on_uncertain != "continue":
-            raise EffectUncertainError(self.call.key, record_of(state))
+class _Exhausted(Suspended):
+    """Raised instead of starting an attempt that the effect's `retry` does not allow."""
 
 
-class DirectCall(_Call):
-    """A call outside a job. It makes one attempt. If the outcome stays unknown, a worker reconciles it later."""
-
-    wait_seconds = None
-
-    def __init__(self, call: EffectCall, policy: Policy, arguments: bytes) -> None:
-        super().__init__(call, policy)
-        self._caller = Caller(call.ctx)
-        self._record = CallRecord(
-            b"", "effect", call.encoded_key, policy.name, policy.is_keyed, arguments, has_excluded=policy.has_excluded
-        )
-
-    def run(self) -> Steps[Any]:
-        """Return the effect's result."""
-        state = yield from self._settle((yield self.call.read_state()))
-        return self._uncertain(state) if state.record.phase is UNCERTAIN else self._value(state)
-
-    def commit_intent(self, write: Write) -> Steps[Any]:
-        """Store the arguments with the intent."""
-        return self._caller.record(self._record, write, arguments=self._record.arguments, due_at=0, failed_lookups=0)
-
-    def commit_success(self, write: Write) -> Steps[Any]:
-        """Commit the outcome, and cancel the workers' later check of this call.
-
-        The new `CallRecord` omits the arguments, which might not fit into the disk space reserved for outcomes.
-        """
-        return self._caller.record(self._record, write, arguments=None, due_at=None)
-
-
-class StoredCall(_Call):
-    """A worker's check of an effect that was called directly, or by a job that has finished."""
-
-    _resend_after: int | None = None
-    """The position of the operator's request to resend. The effect may run only while that is its last event."""
-
-    def commit_intent(self, write: Write) -> Steps[Any]:
-        """Allow the one attempt that an operator requested."""
-        if getattr(write.records[-1], "previous", 0) == self._resend_after:
-            return (yield write)
-        return (yield from super().commit_intent(write))
-
-    def run(self, row: Row, random: float) -> Steps[None]:
-        """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
-        ctx, retry = self.call.ctx, self.policy.retry
-        due_at, failed, started_at = None, row.record.failed_lookups, ctx.now()
-        state = yield Read(partial(read_effect, encoded_key=self.call.encoded_key))
-        if changes.is_resend_due(row.record, state):
-            self._resend_after = state.position
-        try:
-            if self._resend_after or is_open(state):
-                self.call.guarantee = state.record.guarantee
-                yield from self._settle(state)
-        except Suspended:  # It may run again. If that is because it is idempotent, check it when the window closes.
-            window = self.call.intent.idempotency_window
-            if window and (closes_at := state.record.first_at + nanoseconds(window)) > started_at:
-                due_at = closes_at
-        except (
-            EffectUnresolvedError,
-            EffectInFlightError,
-            EffectFailedError,
-            EffectConflictError,
-            CallbackError,
-        ) as error:
-            due_at = getattr(error, "retry_at", None)
-            if due_at is None and retry.allows(failed := failed + 1):
-                due_at = ctx.now() + nanoseconds(retry.delay(failed, random))
-        yield changes.supersede(row, ctx.now(), due_at=due_at, failed_lookups=failed)
-
-
-def skip_lookup(row: Row, at: int) -> Steps[None]:
-    """Cancel the background lookup of an effect whose `reconcile` needs an argument that was not stored.
-
-    The lookup happens when the application next calls the effect.
-    """
-    yield changes.supersede(row, at, due_at=None)
-
-
-class JobCall(_Call):
+class JobCall(AppCall):
     """A call inside a job. The handler sees only final outcomes; anything else suspends the job."""
 
-    def __init__(self, call: EffectCall, policy: Policy, arguments: bytes, execution: Execution) -> None:
-        super().__init__(call, policy)
+    def __init__(
+        self,
+        call: EffectCall,
+        policy: Policy,
+        arguments: bytes,
+        values: dict[str, Any],
+        execution: Execution,
+        turn: Turn,
+    ) -> None:
+        permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
+        super().__init__(call, policy, permit)
         self._execution = execution
-        self._record = CallRecord(
-            execution.key,
+        self._turn = turn
+        self._record = execution.new_call(
+            turn,
             "effect",
             call.encoded_key,
             policy.name,
-            policy.is_keyed,
-            arguments,
+            is_keyed=policy.is_keyed,
+            is_job_scoped=policy.is_job_scoped,
+            arguments=arguments,
             has_excluded=policy.has_excluded,
         )
+        self._budget = Budget(execution, self._record, policy.retry)
         self._has_run = False
+        self._restore: RestoredRow | None = None
 
     def run(self) -> Steps[Any]:
         """Return the effect's result."""
         execution, call = self._execution, self.call
         is_first = execution.use(self._record)
-        known = execution.calls.get(("effect", call.encoded_key))
-        if not known and not self.policy.key_uses_excluded:
-            yield from self._check_key_is_stable()
-        state = (yield call.read_state()) if known or self.policy.is_keyed else None
-        pinned = known.record if known and known.record.pinned else None
+        yield from self._keep_to_path()
+        known = execution.history.record_of(self._record)
+        state = yield from self._read_state(known, is_first)
         if not is_first and state and (reason := call.mismatch(state.record)):
-            raise EffectConflictError(call.key, reason, record_of(state))
-        if pinned and pinned.pinned == "failed":
-            raise EffectFailedError(call.key, pinned.error, record_of(state))
-        if pinned:
-            return self._uncertain(state)
+            raise errors.EffectConflictError(call.key, reason, ledger.record_of(state))
+        if known and known.pinned == "failed":
+            raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
+        if known and known.pinned:
+            return self.uncertain(state)
+        # A replay ignores the arguments.
+        if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
+            state = yield from self.permit.releasing(self._reach_outcome(state))
+        return self._present(state)
 
-        is_running = state and (yield from running_owner(call.ctx, state)) is not None
-        # Equal calls in one execution share the effect, whichever of them has started it.
-        if is_running and ("effect", call.encoded_key) not in execution.repeated:
-            raise execution.suspend("wait", "in-flight", effect=call.encoded_key)
-        cause = None
-        if not (known and state and _is_final(state)):  # Otherwise this is a replay, which ignores the arguments.
-            state, cause = yield from self._reach_outcome(state)
-            yield from _link(execution, self._record)
-        execution.settled.add(call.encoded_key)
-        if is_permanent(state.record):
-            execution.unpinned[call.encoded_key] = self._record, {"pinned": "failed", "error": state.record.error}
-            raise EffectFailedError(call.key, state.record.error, record_of(state)) from cause
-        if state.record.phase is UNCERTAIN:
-            if self.policy.on_uncertain == "park":
-                raise execution.fail(EffectUncertainError(call.key, record_of(state)))
-            execution.unpinned[call.encoded_key] = self._record, {"pinned": "uncertain"}
-            return self._uncertain(state)
-        try:
-            return self._value(state)
-        except TypeError as error:  # The effect happened, so the handler must not treat this as its failure.
-            raise execution.fail(error) from None
+    def _keep_to_path(self) -> Steps[None]:
+        execution, record = self._execution, self._record
+        known = execution.history.record_of(record)
+        yield from execution.reach(self._turn, record)
+        if known is None and not self.policy.key_uses_excluded:
+            self._check_key_is_stable()
+        if known is None or known.is_skipped:
+            yield from execution.check_path(self._turn, f"start effect {self.call.key!r}")
+        yield from execution.take_turn(self._turn, record)
 
-    def _check_key_is_stable(self) -> Steps[None]:
+    def _check_key_is_stable(self) -> None:
         """Park the job if it may already have performed this call under another key."""
-        for key in self._execution.unreplayed_keys(self._record):
-            state = yield Read(partial(read_effect, encoded_key=key))
-            if phase_of(state) != "none" and may_have_happened(state.record):
+        execution = self._execution
+        for earlier in execution.history.effects_like(self._record):
+            if call_id(earlier) in execution.replay.unreached and execution.history.may_have_happened(earlier):
                 reason = (
                     f"the same call now has the key {self.call.key!r}, which would repeat it; "
                     "make key= return the original key, using only its arguments"
                 )
-                raise self._execution.fail(EffectConflictError(decode_key(key), reason))
+                raise execution.fail(errors.EffectConflictError(decode_key(earlier.key), reason))
 
-    def _reach_outcome(self, state: Row | None) -> Steps[tuple[Row, BaseException | None]]:
-        """Run or reconcile the effect. Return `(final state, cause of a failure or None)`, or raise `Suspended`."""
+    def _read_state(self, known: CallRecord | None, is_first: bool) -> Steps[State | None]:
+        loaded = self._execution.history.results.get(call_id(self._record))
+        if loaded is not None and loaded.record.phase is ACCEPTED:
+            return loaded
+        if known is None and is_first and not self.policy.is_shared:
+            return None
+        state: State | None = yield self.call.read_state()
+        return state
+
+    def _present(self, state: State) -> Any:
+        """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
+        execution, call, entry = self._execution, self.call, state.record
+        row = execution.calls.get(call_id(self._record))
+        position = max(state.position, first_position(row) if row else 0)
+        execution.settled.add(call.encoded_key)
+        if entry.phase is FAILED:
+            execution.pin(self._record, "failed", entry.error, position)
+            raise errors.EffectFailedError(call.key, entry.error or "", is_final=True)
+        if entry.phase is UNCERTAIN:
+            if self.policy.on_uncertain == "park":
+                error = errors.EffectUncertainError(call.key, ledger.record_of(state))
+                raise execution.fail(error)
+            execution.pin(self._record, "uncertain", None, position)
+            return self.uncertain(state)
+        try:
+            return self.value(state)
+        except TypeError as error:  # The effect happened, so the handler must not treat this as its failure.
+            raise execution.park("code-changed", error) from None
+
+    def _reach_outcome(self, state: State | None) -> Steps[State]:
+        """Run or reconcile the effect, and return the state to present. Otherwise raise `Suspended`."""
         execution, key = self._execution, self.call.encoded_key
-        while True:
-            self._has_run, started_at = False, execution.ctx.now()
-            try:
-                return (yield from self._settle(state)), None
-            except EffectInFlightError:
-                raise execution.suspend("wait", "in-flight", effect=key) from None
-            except (CallbackError, EffectFailedError) as error:
-                state = yield self.call.read_state()
-                if state and _is_final(state):
-                    return state, error.__cause__
-                if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
-                    raise execution.suspend("park", "uncertain", error) from None
-                cause = error.error if isinstance(error, CallbackError) else error
-                raise execution.retry_or_park(self.policy.retry, self._counts()["runs"], cause, effect=key) from None
-            except EffectUnresolvedError as error:
-                state = yield self.call.read_state()
-                yield from self._suspend_unresolved(error, state, started_at)
+        if state and (reason := self.call.mismatch(state.record)):
+            raise errors.EffectConflictError(self.call.key, reason, ledger.record_of(state))
+        execution.stop_if_dry()
+        execution.replay.give_way(self._turn)
+        # Equal calls in one execution share the effect, whichever of them has started it.
+        is_in_flight = state is not None and (yield from running_owner(self.call.ctx, state)) is not None
+        if is_in_flight and execution.uses[call_id(self._record)] == 1:
+            raise execution.wait("in-flight", effect=key)
+        self.permit.counts()
+        state = yield from self._account_for_lost_history(state)
 
-    def _suspend_unresolved(self, error: EffectUnresolvedError, state: Row | None, started_at: int) -> Steps[None]:
-        """Make the job wait or park, depending on `error.reason`. Return only if the caller should retry at once."""
-        execution, retry, key = self._execution, self.policy.retry, self.call.encoded_key
+        while (outcome := (yield from self._attempt(state))) is None:
+            state = yield self.call.read_state()
+        known = execution.history.record_of(self._record)
+        if known is None or known.is_skipped:  # Another caller has run the function.
+            yield from execution.record(self._record, is_skipped=False)
+        return outcome
+
+    def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:
+        """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""
+        ctx, job = self.call.ctx, self._execution.job
+        if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
+            yield from late_successes.apply_for_key(ctx, self.call.encoded_key)
+            state = yield self.call.read_state()
+        may_be_restored = ctx.store.is_restored or self._execution.app.was_restored
+        if may_be_restored and self.call.intent.reconcile is not None:
+            mark: RestoredRow | None = yield Read(read_restored)
+            is_older = mark is not None and (
+                not mark.confirmed_at or (job.root or job.operation) <= mark.confirmed_head
+            )
+            if mark is not None and is_older and (state is None or state.position <= mark.head):
+                self._restore = mark
+                self.probes = state is None or not ledger.is_open(state)
+        return state
+
+    def _attempt(self, state: State | None) -> Steps[State | None]:
+        """Let the effect protocol act once. Return the state to present, or `None` to go on at once."""
+        execution, key = self._execution, self.call.encoded_key
+        self._has_run, started_at = False, execution.ctx.now()
+        try:
+            return (yield from self.settle(state))
+        except Delayed as delayed:
+            yield from self.permit.release()
+            yield from block_delayed(execution, self._turn, self.policy, self.permit, delayed)
+        except _Exhausted:
+            yield from self._report_failure()
+            return self._after_last_attempt((yield self.call.read_state()), None)
+        except errors.EffectInFlightError:
+            raise execution.wait("in-flight", effect=key) from None
+        except (CallbackError, errors.EffectFailedError) as error:
+            return (yield from self._after_failure(error))
+        except errors.EffectUnresolvedError as error:
+            yield from self._after_unresolved(error, started_at)
+        return None
+
+    def _report_failure(self, **fields: Any) -> Steps[None]:
+        """Store and log the exception of the last attempt or lookup, if it raised one, and store `fields`."""
+        failure, self.failure = self.failure, None
+        yield from self.permit.release()
+        if failure is not None:
+            fields |= yield from self._execution.report(self._record, failure.error, is_lookup=failure.is_lookup)
+        if fields:
+            yield from self._execution.record(self._record, **fields)
+
+    def _after_failure(self, error: CallbackError | errors.EffectFailedError) -> Steps[State | None]:
+        execution = self._execution
+        cause = error.error if isinstance(error, CallbackError) else error
+        if isinstance(cause, errors.RetryAfter):
+            yield from self.permit.hold(cause)
+            yield from self._report_failure(**self._budget.after_retry_after(runs=-1 if self._has_run else 0))
+            if self._budget.allows_run():
+                return None
+        else:
+            yield from self._report_failure(**self._budget.after_failure() if self.failure else {})
+        state: Row[EffectEntry] | None = yield self.call.read_state()
+        if state and ledger.is_final(state.record):
+            return state
+        if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
+            raise execution.park("uncertain", error)
+        if errors.is_misuse(cause):
+            raise execution.park("failed", cause)
+        if self._budget.allows_run():
+            raise execution.back_off(self.policy.retry, self._budget.runs(), cause, effect=self.call.encoded_key)
+        return self._after_last_attempt(state, cause)
+
+    def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:
+        """Handle an effect without attempts left. Return the failure to present, or `None` to look the effect up."""
+        raises = self.policy.on_exhausted == "raise"
+        if state is not None and ledger.is_open(state):
+            if self.may_repeat and (raises or self.call.intent.reconcile is not None):
+                self.may_repeat = False
+                return None
+        elif state is not None and (raises or ledger.is_final(state.record)):
+            return state
+        if cause is None:
+            last = f"; the last raised {state.record.error}" if state and state.record.error else ""
+            cause = RuntimeError(f"effect {self.call.key!r} did not succeed in {self._budget.runs()} attempts{last}")
+        raise self._execution.park("retries-exhausted", cause, effect=self.call.encoded_key)
+
+    def _after_unresolved(self, error: errors.EffectUnresolvedError, started_at: int) -> Steps[None]:
+        """Make the job wait or park, depending on `error.reason`. Return only to go on at once."""
+        execution, key = self._execution, self.call.encoded_key
         has_lookup = self.call.intent.reconcile is not None
+        if error.reason == "outcome-unrecorded" or (isinstance(error.__cause__, STORAGE_ERRORS) and not self.failure):
+            raise execution.postpone(error)
         match error.reason:
             case "restored":
-                raise execution.suspend("wait", "restored")
-            case "outcome-unrecorded":
-                raise execution.postpone(error)
+                yield from self._after_probe(started_at)
             case "too-early":
-                raise execution.suspend("wait", "grace", due_at=error.retry_at, effect=key)
+                raise execution.wait("grace", due_at=error.retry_at, effect=key)
             case "run-failed":
+                yield from self._report_failure(**self._budget.after_failure())
                 if has_lookup:
-                    raise execution.back_off(retry, self._counts()["runs"], error.__cause__ or error, effect=key)
+                    raise execution.back_off(
+                        self.policy.retry, self._budget.runs(), error.__cause__ or error, effect=key
+                    )
             case "proof-rejected":
                 if has_lookup and self._has_run:
                     return
+                state = yield self.call.read_state()
                 if has_lookup and state and started_at < (due_at := state.record.at + state.record.grace):
-                    raise execution.suspend("wait", "grace", error, due_at=due_at, effect=key)
-                raise execution.suspend("park", "uncertain", error, effect=key)
+                    raise execution.wait("grace", error, due_at=due_at, effect=key)
+                raise execution.park("uncertain", error, effect=key)
             case _:
-                counts = _counts(execution, self._record, failed_lookups=1)
-                yield from execution.record(self._record, Write(), **counts)
-                raise execution.retry_or_park(retry, counts["failed_lookups"], error, effect=key)
+                yield from self._after_failed_lookup(error)
 
-    def commit_intent(self, write: Write) -> Steps[Any]:
-        """Count the run and store the arguments with the intent, if the job may still run the effect."""
+    def _after_probe(self, started_at: int) -> Steps[None]:
+        """Handle an effect that has no record after a restore, and that the recipient does not know either."""
+        mark = yield Read(read_restored)
+        if not mark.confirmed_at:
+            raise self._execution.wait("restored")
+        if self.call.intent.reconcile is not None:
+            self._check_grace_after_restore(mark, started_at)
+        self.probes, self._restore = False, None
+
+    def _check_grace_after_restore(self, mark: RestoredRow, asked_at: int) -> None:
+        """Make the job wait if the request of an attempt that the restore has lost could still arrive."""
+        quiet_at = mark.at + self.call.grace()
+        if asked_at < quiet_at:
+            raise self._execution.wait("grace", due_at=quiet_at)
+
+    def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
+        execution, key = self._execution, self.call.encoded_key
+        cause = error.__cause__
+        if isinstance(cause, errors.RetryAfter):
+            yield from self.permit.hold(cause)
+            yield from self._report_failure(**self._budget.after_retry_after(is_lookup=True))
+            if self._budget.allows_lookup():
+                return
+        else:
+            yield from self._report_failure(**self._budget.after_failure(failed_lookups=1))
+        is_last_lookup = not self.may_repeat and self.policy.on_exhausted == "park"
+        if self._budget.allows_lookup() and not is_last_lookup:
+            raise execution.back_off(self.policy.retry, self._budget.failed_lookups(), error, effect=key)
+        if self.policy.on_exhausted == "park" or self.probes:
+            raise execution.park("retries-exhausted", error, effect=key)
+        self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
+
+    # The methods of `Supervisor`
+
+    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Count the run and store the arguments with the intent, if the job may run the effect now."""
         execution = self._execution
         execution.check()
-        if not self.policy.retry.allows(runs := self._counts()["runs"]):
-            error = RuntimeError(f"effect {self.call.key!r} did not succeed in {runs} attempts")
-            execution.suspend("park", "retries-exhausted", error, effect=self.call.encoded_key)
-            return super().commit_intent(write)
-        self._has_run = True
-        counts = _counts(execution, self._record, runs=1)
-        return execution.record(self._record, write, arguments=self._record.arguments, **counts)
+        known = execution.history.record_of(self._record)
+        fields = {"arguments": self._record.arguments, "is_skipped": False, **self._budget.counted(runs=1)}
+        if known and known.arguments and self.call.request is None:  # They mean the same as the new ones.
+            del fields["arguments"]
+        try:
+            if not self._budget.allows_run():
+                raise _Exhausted
+            result = yield from execution.commit_intent(Update(self._record, fields), write, self.permit)
+        except (Delayed, _Exhausted):
+            yield from self.keep_finding(write)
+            raise
+        self._has_run = isinstance(result, Receipt)
+        self._note_started()
+        return result
 
-    def _counts(self) -> dict[str, int]:
-        return _counts(self._execution, self._record)
+    def look_up(self, request: Reconcile) -> Steps[Any]:
+        """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
+        self._execution.check()
+        asked_at = self._execution.ctx.now()
+        yield from self.take_permit()
+        self._note_started()
+        try:
+            with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
+                answer = yield from self.ask(request)
+        except errors.NotPerformed as error:
+            if not isinstance(error, errors.RetryAfter):
+                self._check_negative_answer(asked_at)
+            raise
+        if answer is None:
+            self._check_negative_answer(asked_at)
+        return answer
 
+    def _check_negative_answer(self, asked_at: int) -> None:
+        if not self.may_repeat and self.policy.on_exhausted == "park":
+            raise _Exhausted  # The effect stays as it is, so that `Job.retry` can repeat it.
+        if self._restore is not None and not self.probes:
+            self._check_grace_after_restore(self._restore, asked_at)
 
-def job_step(
-    execution: Execution, policy: Policy, key: Key, body: Callable[[], Any], *, returns: Any, request: bytes
-) -> Steps[Any]:
-    """Return the result of a step inside a job."""
-    call = CallRecord(execution.key, "step", encode_key(key), policy.name, policy.is_keyed)
-    is_first, known = execution.use(call), execution.calls.get(("step", call.key))
-    is_settled = known is not None and not known.record.runs  # Success resets the count.
-    if not is_settled:
-        execution.check_claim((yield Read(methodcaller("get", [JOBS + execution.key])))[0])
-    commit = partial(execution.record, call, runs=0)
-    try:
-        bound = None if is_first and is_settled else request
-        value = yield from steps.step(execution.ctx, key, body, returns, request=bound, commit=commit)
-    except CallbackError as wrapper:
-        counts = _counts(execution, call, runs=1)
-        yield from execution.record(call, Write(), **counts)
-        raise execution.retry_or_park(policy.retry, counts["runs"], wrapper.error) from None
-    if not is_settled and execution.calls.get(("step", call.key)) is known:  # Another caller recorded the step.
-        yield from commit(Write())
-    return value
-
-
-def _link(execution: Execution, call: CallRecord) -> Steps[None]:
-    """Add a call to the job's recorded calls if it is missing, even if another caller ran the function."""
-    if (call.kind, call.key) not in execution.calls:
-        yield from execution.record(call, Write())
-
-
-def _counts(execution: Execution, call: CallRecord, *, runs: int = 0, failed_lookups: int = 0) -> dict[str, int]:
-    """Return a call's retry counters as `CallRecord` fields, increased by `runs` and `failed_lookups`."""
-    row, generation = execution.calls.get((call.kind, call.key)), execution.job.generation
-    last = row.record if row and row.record.generation == generation else call
-    return {"generation": generation, "runs": last.runs + runs, "failed_lookups": last.failed_lookups + failed_lookups}
-
-
-def _is_final(state: Row) -> bool:
-    return state.record.phase in SETTLED or is_permanent(state.record)
+    def _note_started(self) -> None:
+        self._execution.replay.unblock(self._turn)
+        if self.policy.limits or self.permit.was_delayed:
+            self._execution.limited_since = 0

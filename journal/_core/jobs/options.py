@@ -1,35 +1,137 @@
-"""The options of handlers, effects and steps."""
+"""The options of handlers, effects, steps and limits, and the state that the jobs of one app share."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from datetime import tzinfo
+from typing import Any, Final, Literal
 
 import msgspec
 
 from journal._core.log.schemas import Schema
+from journal._core.requests import Context
+from journal._records import JobRecord
+from journal._store import Row
 from recovery.retry import Retry
 
+POLL_SECONDS: Final = 0.05
+"""How soon a change by another process is noticed."""
 
-class HandlerSpec(msgspec.Struct, frozen=True):
+
+class Bounds(msgspec.Struct, frozen=True):
+    """The bounds of a limit. A bound of 0 does not apply. `period` is in nanoseconds."""
+
+    concurrency: int = 0
+    rate: int = 0
+    period: int = 0
+
+
+class LimitUse(msgspec.Struct, frozen=True):
+    """A limit as a function uses it. `by` takes a handler's operation, or the arguments of a call as a dict."""
+
+    name: str
+    by: Callable[[Any], Any] | None = None
+
+
+class Debounce(msgspec.Struct, frozen=True):
+    """The `debounce` option, in nanoseconds."""
+
+    quiet: int
+    maximum: int | None = None
+
+
+class ScheduleSpec(msgspec.Struct, frozen=True):
+    """The options of a schedule. `when` is a cron expression or an interval in seconds."""
+
+    when: str | int
+    timezone: str
+    zone: tzinfo
+    missed: Literal["latest", "all"]
+    overlap: bool
+
+
+class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a handler. `schema` decodes its operations."""
 
     name: str
     stream: str
     schema: Schema
     retry: Retry
-    start: str | None = None
+    start: Literal["beginning", "end"] | None = None
     ordered_by: Callable[[Any], Any] | None = None
+    priority: Callable[[Any], Any] | None = None
+    labels: Callable[[Any], Any] | None = None
+    debounce: Debounce | None = None
+    limits: tuple[LimitUse, ...] = ()
+    on_diverged: Literal["park", "continue"] = "park"
+    schedule: ScheduleSpec | None = None
+
+    @property
+    def needs_intake(self) -> bool:
+        """Whether a job has to be recorded before it can be chosen, because log order does not decide."""
+        return self.ordered_by is not None or self.priority is not None
 
 
-class Policy(msgspec.Struct, frozen=True):
-    """The options of an effect or step that decide what follows a failure."""
+class Policy(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of an effect or step."""
 
+    kind: Literal["effect", "step"]
     name: str
-    is_keyed: bool
     retry: Retry
+    is_keyed: bool
+    is_job_scoped: bool = False
     not_performed: tuple[type[Exception], ...] = ()
     permanent: tuple[type[Exception], ...] = ()
-    on_uncertain: str = "park"
+    on_uncertain: Literal["park", "raise", "continue"] = "park"
+    on_exhausted: Literal["park", "raise"] = "park"
+    limits: tuple[LimitUse, ...] = ()
     has_excluded: bool = False
     key_uses_excluded: bool = False
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other jobs and direct calls can use the same keys."""
+        return self.is_keyed and not self.is_job_scoped
+
+
+class AppContext(msgspec.Struct, kw_only=True):
+    """The declarations and the state that the jobs and direct calls of one open app share.
+
+    Attributes:
+        random: Returns a number from 0 to 1, for jitter.
+        new_lock: Returns a reentrant lock.
+        wait_timeout: In seconds.
+        process: The host and the ID of this process.
+        opened_after: The last position of the log when this process opened the app.
+        was_restored: Whether the journal had ever been restored at that time.
+        on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
+        on_change: Called after a commit outside the dispatcher has made a job or a count due.
+        declared: The result of `declaration` for each effect and step.
+        permits: Numbers for the slots that this handle takes in limits.
+        held_functions: The counts of the functions without limits that a `RetryAfter` held at `holds_read_at`.
+    """
+
+    ctx: Context
+    random: Callable[[], float]
+    new_lock: Callable[[], AbstractContextManager[Any]]
+    wait_timeout: float
+    process: str
+    on_error: Callable[[BaseException, Row[JobRecord] | None], None]
+    on_change: Callable[[], None]
+    opened_after: int = 0
+    was_restored: bool = False
+    handlers: dict[str, HandlerSpec] = {}
+    limits: dict[str, Bounds] = {}
+    declared: frozenset[str] = frozenset()
+    permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
+    held_functions: set[bytes] = set()
+    holds_read_at: float = float("-inf")
+
+
+def declaration(kind: str, name: str, is_keyed: bool, is_job_scoped: bool) -> str:
+    """Return text such as `effect 'mail' with key=`. A job can replay a call only if this text is unchanged."""
+    if is_job_scoped:
+        return f"{kind} {name!r} with scope='job'"
+    return f"{kind} {name!r} {'with' if is_keyed else 'without'} key="

@@ -1,249 +1,462 @@
-"""How a worker finds and claims jobs. The cost does not depend on the number of sleeping or finished jobs."""
+"""Chooses and claims the next jobs of one worker, for all of its handlers at once.
+
+Handlers take turns. Within a handler, the highest priority goes first, and then the kinds of lanes take turns. A lane
+is in the order in which its jobs became due. The cost depends neither on the number of idle handlers, nor on that of
+sleeping or finished jobs.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+import itertools
+from collections import deque
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
-from itertools import islice
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
-from journal._codec.payloads import TypeMismatchError
-from journal._core.effects.ledger import read_effect
-from journal._core.effects.protocol import running_owner
-from journal._core.jobs import changes
-from journal._core.jobs.changes import change, combine
-from journal._core.jobs.options import HandlerSpec
-from journal._core.jobs.reading import after_cursor, handler_cursor_key, is_alive, read_handlers, read_payload
-from journal._core.jobs.states import runs_alone
-from journal._core.log.streams import read_stream
-from journal._core.requests import Context, Read, Steps
-from journal._records import FINISHED, CursorRow, HandlerRow, JobRecord
-from journal._store import (
-    CLAIMS,
-    DUE,
-    HANDLERS,
-    HELD,
-    LOOKUPS,
-    PAGE_RECORDS,
-    TIME_MAX,
-    Conflict,
-    Decision,
-    Reader,
-    Row,
-    Write,
-    decode_row,
-    encode,
-    name_key,
-    pack_u64,
-    prefix_end,
-    read_restored,
-    scan_valid,
-)
-from journal.errors import error_text
-from recovery.retry import Retry
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs import intake, limits, reading
+from journal._core.jobs.lanes import PAGE_JOBS, Backlog, Lane, Share
+from journal._core.jobs.options import AppContext, HandlerSpec
+from journal._core.jobs.states import appended, change, combine
+from journal._core.requests import Read, Steps, Together
+from journal._job_keys import LaneKind, Topic
+from journal._records import JobRecord, LimitRecord, WorkerRow
+from journal._store import PAGE_RECORDS, TIME_MAX, Basis, Conflict, Decision, Reader, Receipt, Row, Write
+from journal.errors import CorruptRecordError, error_text
 
-_BATCH_JOBS: Final = 64
-"""Jobs whose operations a worker decodes before it looks for other work."""
+Result = Receipt | Conflict | BaseException
 
 
-class Poll(msgspec.Struct):
-    """The result of looking for a handler's jobs.
+class Claim(msgspec.Struct, frozen=True):
+    """A job that the worker has to execute. `payload` is its operation as JSON, or empty if that was not read."""
+
+    row: Row[JobRecord]
+    payload: bytes
+    has_history: bool
+
+
+class Round(msgspec.Struct):
+    """The result of `Queue.claim`.
 
     Attributes:
-        changed: The records that were written. The worker has to execute those that are running.
-        next_at: When to look again, even if the log does not grow.
-        needs_idle_worker: The next job has to run alone, so the worker should start nothing else.
-        payloads: The JSON of the operations that were read while looking, by position.
+        results: The result of each write that shared the commit.
+        changed: All job records that the commit appended.
+        errors: The errors that kept some jobs from being claimed.
+        has_progressed: Whether another round may achieve something at once.
     """
 
-    changed: list[Row]
-    next_at: int = TIME_MAX
-    needs_idle_worker: bool = False
-    payloads: dict[int, bytes] = {}
+    claims: list[Claim] = []
+    results: list[Result] = []
+    changed: list[Row[JobRecord]] = []
+    errors: list[BaseException] = []
+    has_progressed: bool = False
 
 
-def register(ctx: Context, handlers: list[HandlerSpec]) -> Steps[None]:
-    """Save the handlers that are new, with their cursors. Raise `ValueError` and save none if one is invalid."""
-    known, head = yield Read(lambda reader: (read_handlers(reader), reader.head()))
-    at = ctx.now()
+class _Choice(msgspec.Struct):
+    """A job that was taken from a lane. It is claimed, unless it has a `write` that parks or delays it instead."""
 
-    def decide(reader: Reader, _: object) -> Write:
-        saved, rows = read_handlers(reader), []
-        for handler in handlers:
-            name, stream = handler.name, handler.stream
-            if name not in saved:
-                if handler.start is None and read_stream(reader, stream)[1]:
-                    raise ValueError(
-                        f"handler {name!r} is new, but stream {stream!r} already has operations; if it was renamed, pass "
-                        "its old name as name=; otherwise pass name= with start='beginning' or start='end'"
-                    )
-                start = head if handler.start == "end" else 0
-                if cursor := reader.get([handler_cursor_key(name)])[
-                    0
-                ]:  # It is not new: `rebuild` dropped its corrupt row.
-                    start = min(start, decode_row(cursor, CursorRow).cursor)
-                rows.append((HANDLERS + name.encode(), encode(HandlerRow(stream, start))))
-                rows.append((handler_cursor_key(name), encode(CursorRow(start, stream, at))))
-            elif saved[name].stream != stream:
-                raise ValueError(
-                    f"handler {name!r} belongs to stream {saved[name].stream!r}; use a new name for {stream!r}"
-                )
-        return Write(rows=rows)
-
-    if any(handler.name not in known or known[handler.name].stream != handler.stream for handler in handlers):
-        yield Decision(decide)
+    handler: HandlerSpec
+    lane: Lane
+    basis: Basis
+    job: intake.NewJob
+    payload: bytes
+    counts: tuple[bytes, ...] = ()
+    write: Write | None = None
 
 
-def claim(ctx: Context, handler: HandlerSpec, slots: int, *, is_idle: bool) -> Steps[Poll]:
-    """Claim up to `slots` jobs: those that are due, or otherwise new ones."""
-    now = ctx.now()
-    rows = yield _first(DUE + name_key(handler.name), 1)
-    if not rows or rows[0].record.due_at > now:
-        poll = yield from _admit(ctx, handler, slots)
-        poll.next_at = min([poll.next_at, *(row.record.due_at for row in rows)])
-        return poll
-    due = [row for row in (yield _first(DUE + name_key(handler.name), slots)) if row.record.due_at <= now]
-    isolated = [row for row in due if runs_alone(row.record.deaths)]
-    if isolated and not is_idle:
-        return Poll([], needs_idle_worker=True)
-    writes = [change(row, "claim", now, owner=ctx.store.owner) for row in isolated[:1] or due]
-    return Poll(changed_jobs((yield combine(*writes))), 0)
+class Queue:
+    """One worker's view of the queue. Only its dispatcher's thread may use it, except for `invalidate` and `submitted`.
 
-
-def _admit(ctx: Context, handler: HandlerSpec, slots: int) -> Steps[Poll]:
-    """Record the next jobs after the handler's cursor, and advance it. Claim up to `slots` jobs and queue the rest."""
-    limit = slots if handler.ordered_by is None else _BATCH_JOBS
-    rows = yield Read(lambda reader: list(islice(after_cursor(reader, handler.name, handler.stream, limit), limit)))
-    now = ctx.now()
-    admitted: list[tuple[Row, bytes]] = []
-    parked, last = [], None
-    for row in rows:
-        if row.record.order is None and row.record.status not in FINISHED:
-            order = b""
-            if handler.ordered_by is not None:
-                payload = row.value or (yield Read(partial(read_payload, job=row.record)))
-                try:
-                    order = ctx.codec.fingerprint(handler.ordered_by(handler.schema.decode(payload)))
-                except Exception as error:  # noqa: BLE001 - recorded
-                    if row.record.status != "parked":
-                        text = error_text(error, ctx.redact)
-                        parked.append(change(row, "park", now, reason="invalid-operation", error=text))
-                    break  # The cursor stays before this job, which blocks all later jobs.
-            admitted.append((row, order))
-        last = row.record
-    if last is None and not parked:
-        return Poll([])
-
-    def build(busy: set[bytes]) -> Write:
-        writes, free = [changes.save_cursor(last, now)] if last else [], slots
-        for row, order in admitted:
-            is_held = bool(order) and order in busy
-            busy.add(order)
-            if is_held or not free or row.position:
-                writes.append(change(row, "queue", now, order=order, due_at=None if is_held else 0))
-            else:
-                writes.append(change(row, "claim", now, order=order, owner=ctx.store.owner))
-                free -= 1
-        return combine(*writes, *parked)
-
-    def decide(reader: Reader, _: object) -> Write:
-        return build({order for _, order in admitted if changes.read_queue(reader, handler.name, order)})
-
-    changed = changed_jobs((yield build(set()) if handler.ordered_by is None else Decision(decide)))
-    is_drained = sum(row.record.status == "running" for row in changed) == len(rows) < limit
-    return Poll(changed, TIME_MAX if is_drained else 0, payloads={row.record.operation: row.value for row in rows})
-
-
-def rescue(ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Container[int]) -> Steps[list[Row]]:
-    """Release or park the jobs that are claimed but no longer running, and return their new records.
-
-    Their owner is dead or silent, or it is this handle and the position of the claim is not in `executing`.
+    Attributes:
+        worker: The worker's ID, under which jobs can be assigned to it.
+        workers: The live background workers, by ID.
+        next_timer_at: The time of the first row of `TIMERS`.
+        unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
+        foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
+        blocked: The handlers whose limits are full, each with the time at which they may have room.
     """
-    changed = []
-    alive: dict[int, bool] = {}
-    for row in (yield _first(CLAIMS, None)):
-        job: JobRecord = row.record
-        if job.owner == ctx.store.owner:
-            if (job.previous if job.status == "cancelled" else row.position) not in executing:
-                changed += changed_jobs((yield changes.end_execution(row, "release", ctx.now(), {})))
-        elif job.handler in handlers or job.status == "cancelled":
-            if job.owner not in alive:
-                alive[job.owner] = yield Read(partial(is_alive, owner=job.owner))
-            if not alive[job.owner]:
-                retry = handlers[job.handler].retry if job.handler in handlers else Retry()
-                event, fields = changes.death(job, retry, "the process died during the job")
-                changed += changed_jobs((yield changes.end_execution(row, event, ctx.now(), fields)))
-    return changed
 
+    def __init__(self, app: AppContext, handlers: Collection[HandlerSpec], worker: int) -> None:
+        self.worker = worker
+        self.workers: dict[int, WorkerRow] = {}
+        self.next_timer_at = TIME_MAX
+        self.unadmitted: dict[str, int] = {}
+        self.foreign_lanes: dict[bytes, int] = {}
+        self.blocked: dict[str, int] = {}
+        self.handlers = {handler.name: handler for handler in handlers}
+        self._app = app
+        self._lanes: dict[str, dict[bytes, Lane]] = {}  # only for the handlers that may have work
+        self._paused: set[str] = set()
+        self._is_isolating = False
+        self._head = -1
+        self._submitted: deque[str] = deque()
+        self._turns: dict[tuple[str, int], int] = {}
+        self._turn_numbers = itertools.count(1)
 
-def wake_held(ctx: Context, handler: HandlerSpec, declared: Container[str]) -> Steps[None]:
-    """Wake the jobs whose missing code is now `declared`, whose restore is confirmed, or whose effect has ended.
+    # Finding work
 
-    The `HELD` index groups jobs that wait for the same thing, so only the first job of each group is checked.
-    """
-    prefix = start = HELD + name_key(handler.name) + b"\x00"
-    while rows := (yield _first(prefix, 1, start)):
-        job, cause = rows[0].record, rows[0].key[:-8]
-        if job.reason == "code-changed":
-            has_ended = all(name in declared for name in job.requires)
-        elif job.reason == "restored":
-            mark = yield Read(read_restored)
-            has_ended = mark is None or bool(mark.confirmed_at)
-        else:
-            state = yield Read(partial(read_effect, encoded_key=job.effect))
-            has_ended = state is None or (yield from running_owner(ctx, state)) is None
-        while has_ended and (rows := (yield _first(cause, PAGE_RECORDS, max(start, cause)))):
-            yield combine(*(change(row, "wake", ctx.now()) for row in rows))
-            start = rows[-1].key + b"\x00"
-        start = prefix_end(cause)
+    def invalidate(self) -> None:
+        """Make the next `survey` read everything, even if the log has not grown."""
+        self._head = -1
 
+    @property
+    def is_stale(self) -> bool:
+        """Whether `invalidate` was called since the last survey."""
+        return self._head < 0
 
-def wake_decodable(ctx: Context, handler: HandlerSpec, start: bytes) -> Steps[bytes]:
-    """Wake jobs that were parked as `invalid-operation`, if their operations can now be decoded.
+    def submitted(self, stream: str) -> None:
+        """Note that this process has appended to a stream."""
+        self._submitted.append(stream)
 
-    Scan from the index key `start` until a batch wakes no job. Return the key to resume from, or `b""` at the end.
-    """
-    while rows := (yield _first(HELD + name_key(handler.name) + b"\x01", _BATCH_JOBS, start)):
-        start, writes = rows[-1].key + b"\x00", []
-        for row in rows:
+    def survey(self) -> Steps[None]:
+        """Find the handlers that have work, and the next timer. If the log has not grown, this takes one read."""
+        head = yield Read(lambda reader: reader.head(), basis=set())
+        if head == self._head:
+            return
+        self._head = head
+        try:
+            yield Read(self._survey_handlers, basis=set())
+            basis: Basis = set()
+            yield Read(partial(self._survey_lanes, basis), basis=basis)
+            yield Read(self.read_next_timer, basis=set())
+        except BaseException:
+            self.invalidate()
+            raise
+
+    def _survey_handlers(self, reader: Reader) -> None:
+        wanted = [keys.ISOLATED]
+        for handler in self.handlers.values():
+            wanted += (*reading.backlog_keys(handler.name, handler.stream), keys.pause_key("handler", handler.name))
+        try:
+            isolated, *rows = reader.get(wanted)
+        except CorruptRecordError:  # Let each handler read for itself, so that only one of them fails.
+            self._paused.clear()
+            self._submitted += {handler.stream for handler in self.handlers.values()}
+            return
+        self._is_isolating = isolated is not None
+        self._paused.clear()
+        self.blocked.clear()
+        for index, handler in enumerate(self.handlers.values()):
+            last, cursor, pause = rows[3 * index : 3 * index + 3]
+            if pause is not None:
+                self._paused.add(handler.name)
+            if last is not None and reading.has_backlog(last, cursor):
+                self._note_backlog(handler, last.position)
+
+    def _note_backlog(self, handler: HandlerSpec, position: int) -> None:
+        if handler.needs_intake:
+            self.unadmitted.setdefault(handler.name, position)
+            return
+        lanes = self._lanes.setdefault(handler.name, {})
+        if b"" not in lanes:
+            lanes[b""] = Backlog(handler)
+        lanes[b""].has_more = True
+
+    def _survey_lanes(self, basis: Basis, reader: Reader) -> None:
+        """Read the first jobs of every lane. Each read skips the rest of the last lane that it has found."""
+        for lanes in self._lanes.values():
+            for prefix in [prefix for prefix in lanes if prefix]:
+                del lanes[prefix]
+        self.foreign_lanes = {}
+        start = keys.READY
+        while rows := reading.first_rows(reader, keys.READY, PAGE_JOBS, start):
+            groups = [list(group) for _, group in itertools.groupby(rows, lambda row: keys.lane_prefix(row.record))]
+            for group in groups:
+                if lane := self._lane_of(group[0].record):
+                    share = self._share(group[0].record.handler, lane)
+                    lane.fill(group, share, basis, has_more=group is groups[-1] and len(rows) == PAGE_JOBS)
+            start = store.prefix_end(keys.lane_prefix(rows[-1].record))
+
+    def _lane_of(self, job: JobRecord) -> Lane | None:
+        """Return the lane of a ready job, or `None` if this worker may not claim it."""
+        prefix = keys.lane_prefix(job)
+        if job.handler not in self.handlers:
+            return None
+        if job.assignee not in (0, self.worker):
+            self.foreign_lanes[prefix] = job.assignee
+            return None
+        lanes = self._lanes.setdefault(job.handler, {})
+        if prefix not in lanes:
+            lanes[prefix] = Lane(prefix, keys.lane_kind(job))
+        return lanes[prefix]
+
+    def _share(self, handler: str, lane: Lane) -> Share:
+        peers = sorted(number for number, worker in self.workers.items() if handler in worker.handlers)
+        is_assigned = lane.prefix.endswith(store.pack_u64(self.worker))
+        if self.worker not in peers or is_assigned:
+            return Share()
+        return Share(peers.index(self.worker), len(peers))
+
+    def read_next_timer(self, reader: Reader) -> None:
+        """Update `next_timer_at`."""
+        rows = reading.first_rows(reader, keys.TIMERS, 1)
+        self.next_timer_at = int.from_bytes(rows[0].key[1:9]) if rows else TIME_MAX
+
+    def observe(self, changed: Iterable[Row[Any]]) -> None:
+        """Take account of records that this worker has written, which saves it a survey."""
+        for row in changed:
+            record = row.record
+            if isinstance(record, LimitRecord):
+                self.blocked.clear()
+                if record.check_at is not None:
+                    self.next_timer_at = min(self.next_timer_at, record.check_at)
+            elif isinstance(record, JobRecord):
+                self._observe_job(record)
+
+    def _observe_job(self, job: JobRecord) -> None:
+        backlog = self._lanes.get(job.handler, {}).get(b"")
+        if isinstance(backlog, Backlog):
+            backlog.note_recorded(job)
+        if keys.is_ready(job):
+            if lane := self._lane_of(job):
+                lane.has_more = True
+                if lane.jobs and job.priority > lane.jobs[-1].record.priority:
+                    lane.forget()
+        elif job.gather and not job.topics:
+            self.next_timer_at = 0
+        elif job.due_at is not None:
+            self.next_timer_at = min(self.next_timer_at, job.due_at)
+
+    def needs_intake(self) -> bool:
+        """Return whether `admit` has anything to do."""
+        self._read_submitted()
+        return bool(self.unadmitted)
+
+    def admit(self) -> Steps[list[Row[Any]]]:
+        """Run the intake for one page of the next handler that needs it. Return the records that were written."""
+        for name, position in list(self.unadmitted.items())[:1]:
+            del self.unadmitted[name]
+            progress = yield from intake.admit(self._app.ctx, self.handlers[name])
+            if progress.has_more:
+                self.unadmitted[name] = position if progress.through < position else 0
+            self.observe(progress.changed)
+            return progress.changed
+        return []
+
+    def _read_submitted(self) -> None:
+        streams = set()
+        while self._submitted:
+            streams.add(self._submitted.popleft())
+        if streams:
+            for handler in self.handlers.values():
+                if handler.stream in streams:
+                    self._note_backlog(handler, 1)
+
+    # Choosing
+
+    def _may_start(self, handler: HandlerSpec, now: int) -> bool:
+        if handler.name in self._paused or self.blocked.get(handler.name, 0) > now:
+            return False
+        # An operation that the intake has yet to see may have a higher priority, or may replace a job.
+        depends_on_later_jobs = handler.priority is not None or handler.debounce is not None
+        return not (depends_on_later_jobs and self.unadmitted.get(handler.name))
+
+    def _choose(self, slots: int, excluded: set[LaneKind], errors: list[BaseException]) -> Steps[list[_Choice]]:
+        """Take jobs from the lanes until `slots` of them can be claimed. `excluded` has the kinds that may not start."""
+        now = self._app.ctx.now()
+        names = [name for name in self._lanes if self._may_start(self.handlers[name], now)]
+        rotation = deque(sorted(names, key=lambda name: self._turns.get((name, 0), 0)))
+        turns = self._turns.copy()
+        chosen: dict[bytes, _Choice] = {}
+        checked: set[Lane] = set()
+        while rotation and slots and len(chosen) < PAGE_RECORDS + slots:
+            handler = self.handlers[rotation.popleft()]
             try:
-                handler.schema.decode((yield Read(partial(read_payload, job=row.record))))
-            except TypeMismatchError:
+                lanes = yield from self._filled_lanes(handler, excluded, chosen, checked, slots)
+            except CorruptRecordError as error:
+                errors.append(error)
                 continue
-            writes.append(change(row, "wake", ctx.now()))
-        if not writes:
-            return start
-        yield combine(*writes)
-    return b""
+            if not lanes:
+                continue
+            lane = min(lanes, key=partial(_rank, turns))
+            choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
+            chosen.setdefault(keys.key_of(choice.job.row.record), choice)
+            if choice.write is not None:
+                rotation.appendleft(handler.name)
+                continue
+            slots -= 1
+            rotation.append(handler.name)
+            turns[handler.name, lane.kind] = next(self._turn_numbers)
+            if lane.kind >= LaneKind.SUSPECT:
+                excluded.add(lane.kind)
+        return list(chosen.values())
+
+    def _filled_lanes(
+        self, handler: HandlerSpec, excluded: set[LaneKind], taken: dict[bytes, _Choice], checked: set[Lane], slots: int
+    ) -> Steps[list[Lane]]:
+        """Return a handler's lanes that have a job. `checked` has those that were read in this round."""
+        lanes = [lane for lane in self._lanes[handler.name].values() if lane.kind not in excluded]
+        for lane in lanes:
+            if lane.jobs and lane.is_contended and lane not in checked:
+                yield from lane.drop_claimed(slots)
+                checked.add(lane)
+            if not lane.jobs and lane.has_more:
+                yield from lane.refill(self._share(handler.name, lane), taken)
+                checked.add(lane)
+        return [lane for lane in lanes if lane.jobs]
+
+    def _prepare(self, handler: HandlerSpec, lane: Lane, row: Row[JobRecord]) -> Steps[_Choice]:
+        """Call those of the handler's functions that have to succeed before a job is claimed."""
+        ctx, payload = self._app.ctx, row.value
+        if handler.limits or (row.record.is_unprepared and (handler.labels or handler.priority)):
+            (payload,) = yield Read(partial(reading.read_payloads, jobs=[row]), basis=lane.basis)
+        job = intake.prepare(ctx, handler, row, payload)
+        if row.record.order is None:
+            job.fields["order"] = b""
+        choice = _Choice(handler, lane, lane.basis, job, payload)
+        if handler.limits and job.error is None:
+            try:
+                choice.counts = limits.counts_for(ctx, handler.limits, handler.schema.decode(payload))
+            except Exception as error:  # noqa: BLE001 - recorded
+                job.error = error_text(error, ctx.redact)
+        now = ctx.now()
+        is_delayed = not row.position and (row.record.due_at or 0) > now
+        if job.error is not None:
+            choice.write = intake.park_invalid(job, now)
+        elif is_delayed or (row.position and row.record.order is None):
+            choice.write = intake.enqueue(job, now)
+        return choice
+
+    # Claiming
+
+    def claim(
+        self, slots: int, others: Sequence[Write | Decision], *, is_busy: bool, has_suspect: bool
+    ) -> Steps[Round]:
+        """Claim up to `slots` jobs. The writes in `others` are applied first, in the same commit.
+
+        `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
+        `has_suspect` is whether one of those is a job whose process has died twice.
+        """
+        self._read_submitted()
+        outcome = Round()
+        excluded = {LaneKind.SUSPECT} if has_suspect else set()
+        if self._is_isolating:
+            excluded.add(LaneKind.ISOLATED)
+        choices = yield from self._choose(slots, excluded, outcome.errors)
+
+        now = self._app.ctx.now()
+        limited = [choice for choice in choices if choice.counts and choice.write is None]
+        groups = [[choice] for choice in choices if not choice.counts or choice.write is not None]
+        requests: list[Write | Decision] = [self._write(group[0], now) for group in groups]
+        if limited:
+            groups.append(limited)
+            requests.append(Decision(partial(self._claim_limited, limited, now)))
+        cursors = self._cursor_writes(now) if others or requests or not is_busy else {}
+        if others or requests or cursors:
+            results = yield Together([*others, *requests, *cursors.values()])
+            outcome.results = results[: len(others)]
+            self._note_results(outcome, results, groups, list(cursors))
+        self._drop_idle_lanes()
+        return outcome
+
+    def _write(self, choice: _Choice, now: int, **fields: Any) -> Write:
+        """Return the write that claims a job, or that `_prepare` has put in its place."""
+        write, job = choice.write, choice.job.row.record
+        if write is None:
+            is_isolated = keys.lane_kind(job) is LaneKind.ISOLATED
+            fields.update(choice.job.fields, owner=self._app.ctx.store.owner, worker=self._app.process)
+            claim = change(
+                choice.job.row, "claim", now, is_new=False, assignee=job.assignee, is_isolated=is_isolated, **fields
+            )
+            write = intake.first_write(choice.job, claim)
+            write.guards[keys.pause_key("handler", job.handler)] = 0
+            if is_isolated:
+                write.guards[keys.ISOLATED] = 0
+        write.basis = choice.basis
+        return write
+
+    def _claim_limited(self, choices: list[_Choice], now: int, reader: Reader, _: object) -> Write:
+        """Claim the jobs for which the limits have room. `answer` has the handlers that are blocked, with a time.
+
+        A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
+        is, so that the usual rules choose the next one.
+        """
+        counts = limits.Counts(reader, now, self._app.limits)
+        counts.load(key for choice in choices for key in choice.counts)
+        writes, blocked = [], {}
+        for choice in choices:
+            job = choice.job.row.record
+            key = keys.key_of(job)
+            own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
+            was_in_line = bool(job.needs) and job.needs == own_counts
+            since = job.limited_since if was_in_line else now
+            blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
+            if blocker is None:
+                permit = next(self._app.permits)
+                for count in counts.load(choice.counts):
+                    count.take(key, self._app.ctx.store.owner, permit)
+                held = tuple(count.key for count in counts.load(choice.counts) if count.bounds.concurrency)
+                served = {"needs": (), "limited_since": 0} if was_in_line else {}
+                writes.append(self._write(choice, now, counts=held, permit=permit, **served))
+            elif limits.is_shared(blocker.key):
+                blocked[job.handler] = blocker.retry_at() or TIME_MAX
+            else:
+                counts.add_waiter(blocker, own_counts, key)
+                line = {"topics": (Topic.LIMIT + blocker.key,), "needs": own_counts, "limited_since": since}
+                write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
+                writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
+        write = combine([*writes, *counts.writes()])
+        write.answer = blocked
+        return write
+
+    def _cursor_writes(self, now: int) -> dict[Backlog, Write]:
+        writes = {}
+        for name, lanes in self._lanes.items():
+            backlog = lanes.get(b"")
+            if isinstance(backlog, Backlog) and (position := backlog.take_cursor()) is not None:
+                writes[backlog] = intake.save_cursor(self.handlers[name], position, now)
+                writes[backlog].basis = backlog.basis
+        return writes
+
+    def _note_results(
+        self, outcome: Round, results: list[Result], groups: list[list[_Choice]], backlogs: list[Backlog]
+    ) -> None:
+        for result in results:
+            if isinstance(result, Receipt):
+                rows = appended(result)
+                self.observe(rows)
+                outcome.changed += [row for row in rows if isinstance(row.record, JobRecord)]
+        own = results[len(outcome.results) :]
+        for choices, result in zip(groups, own, strict=False):
+            self._note_choices(outcome, choices, result)
+        for backlog, result in zip(backlogs, own[len(groups) :], strict=True):
+            if not isinstance(result, Receipt):
+                backlog.forget()
+                backlog.has_more = False
+        outcome.errors += [result for result in own if isinstance(result, BaseException)]
+        has_failed = any(isinstance(result, BaseException) for result in results)
+        outcome.has_progressed = bool(outcome.claims) or (bool(outcome.results or groups) and not has_failed)
+
+    def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> None:
+        if not isinstance(result, Receipt):
+            for choice in choices:
+                choice.lane.forget()
+            self.invalidate()
+            return
+        self.blocked.update(result.write.answer or {})
+        written = {keys.key_of(row.record): row for row in appended(result) if isinstance(row.record, JobRecord)}
+        for choice in choices:
+            row = written.get(keys.key_of(choice.job.row.record))
+            if row is not None and row.record.status == "running":
+                outcome.claims.append(Claim(row, choice.payload, has_history=not choice.job.row.record.is_new))
+                self._turns[choice.handler.name, 0] = next(self._turn_numbers)
+                self._turns[choice.handler.name, choice.lane.kind] = next(self._turn_numbers)
+        for choice in reversed(choices):
+            if keys.key_of(choice.job.row.record) not in written:
+                choice.lane.jobs.appendleft(choice.job.row)
+
+    def _drop_idle_lanes(self) -> None:
+        for name, lanes in list(self._lanes.items()):
+            for prefix in [prefix for prefix, lane in lanes.items() if lane.is_idle()]:
+                del lanes[prefix]
+            if not lanes:
+                del self._lanes[name]
 
 
-def due_lookups(ctx: Context, names: Iterable[str], limit: int, executing: Container[int]) -> Steps[list[Row]]:
-    """Return up to `limit` calls of the effects in `names` that a worker should now reconcile or resend.
-
-    Skip effects in flight, and calls whose positions are in `executing`.
-    """
-    found: list[Row] = []
-    for name in names if (yield _first(LOOKUPS, 1)) else ():
-        prefix = start = LOOKUPS + name_key(name)
-        end = prefix + pack_u64(ctx.now() + 1)
-        while len(found) < limit and (rows := (yield _first(prefix, limit - len(found), start, end))):
-            for row in rows:
-                state = yield Read(partial(read_effect, encoded_key=row.record.key))
-                if row.position not in executing and (state is None or (yield from running_owner(ctx, state)) is None):
-                    found.append(row)
-            start = rows[-1].key + b"\x00"
-    return found
-
-
-def changed_jobs(result: Any) -> list[Row]:
-    """Return the job records that a commit appended."""
-    records = () if isinstance(result, Conflict) else enumerate(result.write.records, result.position)
-    return [Row(b"", position, record) for position, record in records if isinstance(record, JobRecord)]
-
-
-def _first(prefix: bytes, limit: int | None, start: bytes = b"", end: bytes = b"") -> Read:
-    """Return the request that reads the first valid rows with a prefix."""
-    start, end = start or prefix, end or prefix_end(prefix)
-    return Read(lambda reader: list(islice(scan_valid(reader, start, end, limit or PAGE_RECORDS), limit)))
+def _rank(turns: dict[tuple[str, int], int], lane: Lane) -> tuple[int, int, int, int]:
+    """Order a handler's lanes by their first jobs: by priority, by whose turn it is, and by when they became due."""
+    job = lane.jobs[0].record
+    due_at = job.ready_at or job.due_at or job.at
+    return -job.priority, turns.get((job.handler, lane.kind), 0), due_at, job.ready_after or job.operation

@@ -1,88 +1,327 @@
-"""Durable sleeps and events. A delivery and an expiry write the same row, so only the first of them succeeds."""
+"""The waits of a job: for a time, for a delivered value, for another job, or for several of these. Also `App.patched`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from operator import methodcaller
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
+from journal import _job_keys as keys
 from journal._codec.keys import check_name, encode_key
-from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core.jobs import changes
+from journal._codec.payloads import TypeCodec, TypeMismatchError
+from journal._core.jobs import intake, reading, topics
+from journal._core.jobs.blocking import block
 from journal._core.jobs.execution import Execution
-from journal._core.jobs.reading import key_of
-from journal._core.requests import Context, Read, Steps
-from journal._core.validation import nanoseconds
-from journal._limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import FINISHED, CallRecord, EventRecord
-from journal._store import Decision, Reader, Write, event_key
-from journal.errors import WaitTimeoutError
-from recovery.retry import to_seconds
+from journal._core.jobs.reading import JobName
+from journal._core.jobs.recording import Update
+from journal._core.jobs.replay import Turn, Wait, call_id
+from journal._core.jobs.states import supersede
+from journal._core.requests import Read, Steps
+from journal._core.validation import to_deadline
+from journal._limits import KEY_BYTES_MAX
+from journal._records import FINISHED, UNFINISHED, CallRecord, EventRecord, JobRecord, WaitReason
+from journal._store import Reader, Receipt, Row, Write
+from journal.errors import WaitTimeoutError, error_text
+
+FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
+"""Reads jobs, and raises `JobNotFoundError` if one does not exist."""
 
 
-def sleep(execution: Execution, name: Any, duration: Any) -> Steps[None]:
-    """Suspend the job until a recorded deadline has passed. See `App.sleep`."""
-    deadline = yield from _deadline(execution, name, lambda: to_seconds(duration, "duration"))
-    if execution.ctx.now() < (deadline or 0):
-        raise execution.suspend("wait", "sleep", due_at=deadline, wait=name)
+class _ValueArrived(BaseException):
+    """Rejects the expiry of a wait, because a value was delivered just before."""
 
 
-def wait_for(execution: Execution, name: Any, timeout: Any, returns: Any, default: Any) -> Steps[Any]:
-    """Return a delivered value, or suspend the job until a delivery or the timeout. See `App.wait_for`."""
-    ctx = execution.ctx
-    codec = ctx.codec.of(returns, "returns")
-    deadline = yield from _deadline(
-        execution, name, lambda: None if timeout is None else to_seconds(timeout, "timeout")
-    )
-    key = event_key(execution.key, name)
-    while (row := (yield Read(methodcaller("get", [key])))[0]) is None:
-        if deadline is None or ctx.now() < deadline:
-            raise execution.suspend("wait", "event", due_at=deadline, wait=name)
-        yield from execution.commit(Write({key: 0}, [EventRecord(execution.key, name, ctx.now(), None)]))
-    if row.record.value is None:
+def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any, option: str) -> Steps[CallRecord]:
+    """Start a named wait, and return its record, which may not be stored yet. Uses of one name are numbered."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    earlier = execution.waits.get(name)
+    if earlier in execution.replay.turns:
+        raise RuntimeError(f"two waits named {name!r} are in progress at once; give each its own name")
+    execution.waits[name] = turn
+    number = execution.count_use((kind, name))
+    key = encode_key((kind, name, number) if kind or number else name)
+    call = execution.new_call(turn, "wait", key, name)
+    known = execution.history.record_of(call)
+    if known is None and timeout is not None:  # A replay ignores the timeout, which may have become negative.
+        call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
+    yield from execution.reach(turn, call)
+    if known is None:
+        execution.stop_if_dry()
+    return execution.history.record_of(call) or call
+
+
+def _is_due(execution: Execution, call: CallRecord) -> bool:
+    return call.due_at is not None and call.due_at <= execution.ctx.now()
+
+
+def _block(execution: Execution, turn: Turn, call: CallRecord, reason: WaitReason, **fields: Any) -> Steps[None]:
+    """Record the wait with its deadline if it is new, and block until it may be over."""
+    if execution.history.record_of(call) is None:
+        yield from execution.record(call)
+    yield from block(execution, turn, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
+
+
+def _take_turn(execution: Execution, turn: Turn, ready_at: int | None, position: int = 0) -> Steps[None]:
+    """End the blocking of a wait that is over. Waits that are over together return in the order in which they ended."""
+    execution.replay.unblock(turn)
+    return execution.replay.take_turn(turn, (math.inf, ready_at or 0, position))
+
+
+def sleep(execution: Execution, turn: Turn, name: Any, duration: Any) -> Steps[None]:
+    """Wait until a recorded deadline has passed. See `App.sleep`."""
+    if duration is None:
+        raise TypeError("duration must be a number of seconds, a timedelta or a datetime, not None")
+    call = yield from _begin(execution, turn, name, "", duration, "duration")
+    if call.answer is not None:
+        yield from execution.take_turn(turn, call)
+        return
+    if execution.is_dry and execution.replay.required:  # Only the code after the sleep shows whether it reaches them.
+        return
+    while call.due_at is not None and not _is_due(execution, call):
+        yield from _block(execution, turn, call, "sleep")
+    yield from _take_turn(execution, turn, call.due_at)
+    # The end needs a position in the log only if replays have to order it among other branches.
+    if execution.history.record_of(call) is None or not turn.is_main:
+        yield from execution.record(call, answer=())
+
+
+def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns: Any, default: Any) -> Steps[Any]:
+    """Take the next delivered value of a name, or wait for one until the timeout. See `App.wait_for`."""
+    codec = execution.ctx.codec.of(returns, "returns")
+    call = yield from _begin(execution, turn, name, "", timeout, "timeout")
+    inbox = execution.history.inbox
+    if call.answer is not None or _has_expired_in_format_3(execution, call):
+        yield from execution.take_turn(turn, call)
+        answer = call.answer or ()
+    else:
+        answer = yield from _take_value(execution, turn, call, codec)
+    event = inbox.value_at(call.name, answer[0]) if answer else None
+    if event is None:
         if default is ...:
-            raise WaitTimeoutError(name)
+            raise WaitTimeoutError(call.name)
         return default
     try:
-        return codec.load(row.record.value)
+        return codec.load(event.record.value or b"")
     except TypeMismatchError as error:
-        raise TypeError(f"the value of event {name!r} cannot be read as {returns!r}: {error}") from error
+        problem = TypeError(f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}")
+        raise execution.park("code-changed", problem) from None
 
 
-def _deadline(execution: Execution, name: Any, duration: Callable[[], float | None]) -> Steps[int | None]:
-    """Return the deadline of a wait, recording it if the wait is new."""
-    name = check_name(name, "name", KEY_BYTES_MAX)
-    execution.use(call := CallRecord(execution.key, "wait", encode_key(name), name))
-    if ("wait", call.key) not in execution.calls:
-        seconds = duration()  # Not checked on replay, when `deadline - now` has become negative.
-        due_at = None if seconds is None else execution.ctx.now() + nanoseconds(seconds)
-        yield from execution.record(call, Write(), due_at=due_at)
-    recorded: CallRecord = execution.calls["wait", call.key].record
-    return recorded.due_at
+def _has_expired_in_format_3(execution: Execution, call: CallRecord) -> bool:
+    """Return whether version 0.2 recorded the expiry of a wait. It did so only in the place of the value."""
+    event = execution.history.inbox.value_without_id(call.name)
+    return call.is_main is None and event is not None and event.record.value is None
 
 
-def deliver(
-    ctx: Context, find: changes.Find, name: Any, value: Any, *, actor: str | None = None, note: str | None = None
-) -> Steps[bool]:
-    """Store the value for one of a job's waits. See `Job.deliver`."""
-    name, at = check_name(name, "name", KEY_BYTES_MAX), ctx.now()
+def _take_value(execution: Execution, turn: Turn, call: CallRecord, codec: TypeCodec) -> Steps[tuple[int, ...]]:
+    """Record and return the answer of a `wait_for`."""
+    inbox = execution.history.inbox
+    while True:
+        if inbox.next_value(call.name) is None:
+            yield Read(partial(inbox.read, name=call.name))
+        if event := inbox.next_value(call.name):
+            if (yield from _fits(execution, call, event, codec)):
+                yield from _take_turn(execution, turn, event.record.at, event.position)
+                yield from execution.record(call, answer=(event.position,))
+                return (event.position,)
+        elif not _is_due(execution, call):
+            yield from _block(execution, turn, call, "event", topics=(topics.event_topic(call.name),))
+        elif (yield from _expire(execution, turn, call)):
+            return ()
+
+
+def _fits(execution: Execution, call: CallRecord, event: Row[EventRecord], codec: TypeCodec) -> Steps[bool]:
+    """Return whether a value has the type that its wait expects. If not, record it as rejected."""
     try:
-        data, _ = ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
-    except ValueRejectedError as error:
-        raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
+        codec.load(event.record.value or b"")
+    except TypeMismatchError as error:
+        problem = TypeError(f"the value of event {call.name!r} cannot be read as {codec.type!r}: {error}")
+    else:
+        return True
+    if call.is_main is None and execution.replay.unreached:  # Version 0.2 may have taken the value and gone on.
+        raise execution.park("code-changed", problem)
+    rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
+    yield from execution.record_all([], rejection)
+    yield Read(partial(execution.history.inbox.read, name=call.name))
+    return False
 
-    def decide(reader: Reader, _: object) -> Write:
-        row = find(reader)
-        job, key = row.record, event_key(key_of(row.record), name)
-        if first := reader.get([key])[0]:
-            return Write(answer=first.record.value)
-        if job.status in FINISHED:
-            return Write()
-        write = Write({key: 0}, [EventRecord(key_of(job), name, at, data, actor, note)])
-        if (job.reason, job.wait) == ("event", name):
-            write = changes.combine(write, changes.change(row, "wake", at))
-        write.answer = data
-        return write
 
-    stored = (yield Decision(decide)).write.answer
-    return bool(stored) and ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(data))
+def _expire(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+    """Record the expiry of a wait, unless a value has arrived. A later value without an ID is then refused."""
+    yield from _take_turn(execution, turn, call.due_at)
+    used, now = execution.history.inbox.used(), execution.ctx.now()
+
+    def expiry(reader: Reader) -> Write:
+        if topics.has_changed(reader, execution.key, [topics.event_topic(call.name)], used):
+            raise _ValueArrived
+        (first,) = reader.get([keys.event_key(execution.key, call.name, None)])
+        if first is None:
+            return Write(records=[EventRecord(execution.key, call.name, now, None)])
+        return Write() if first.record.error is None else supersede(first, now, value=None, error=None)
+
+    try:
+        result = yield from execution.record_all([Update(call, {"answer": ()})], extra=expiry)
+    except _ValueArrived:
+        execution.replay.give_way(turn)
+        return False
+    return isinstance(result, Receipt)
+
+
+def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs) -> Steps[Row[JobRecord]]:
+    """Wait until another job has finished, and return it. See `Job.result`."""
+    key = encode_key(("result", name.handler, name.op_id))
+    call = execution.new_call(turn, "wait", key, f"{name.handler}/{name.op_id}")
+    yield from execution.reach(turn, call)
+    known = execution.history.record_of(call)
+    target = execution.history.results.get(call_id(call))
+    if known is not None and known.answer is not None and target is not None:
+        yield from execution.take_turn(turn, known)
+        return target
+    if known is None:
+        execution.stop_if_dry()
+    if target is None:
+        (target,) = yield from find([name])
+    topic = topics.job_topic(target.record)
+    if known is None or not known.sources:
+        yield from _record_sources(execution, call, (topic,), [target])
+
+    finished = {topic: target} if target.record.status in FINISHED else {}
+    while not finished:
+        yield from block(execution, turn, Wait(reason="job", name=call.name, topics=(topic,)))
+        finished = yield Read(partial(topics.finished_jobs, topics=[topic]))
+    target = finished[topic]
+    yield from _take_turn(execution, turn, target.record.at, target.position)
+    if not turn.is_main:
+        yield from execution.record(call, answer=(0,))
+    return target
+
+
+def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
+    execution: Execution,
+    turn: Turn,
+    name: Any,
+    sources: Sequence[str | JobName],
+    timeout: Any,
+    find: FindJobs,
+    needs_all: bool,
+) -> Steps[list[int]]:
+    """Wait for all sources or for any, and return the indexes of those that count. See `App.wait_all`."""
+    call = yield from _begin(execution, turn, name, "all" if needs_all else "any", timeout, "timeout")
+    jobs = yield from find([source for source in sources if isinstance(source, JobName)])
+    remaining = iter(jobs)
+    wanted = tuple(
+        topics.job_topic(next(remaining).record)
+        if isinstance(source, JobName)
+        else topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
+        for source in sources
+    )
+    if call.answer is None:
+        if call.sources != wanted:
+            yield from _record_sources(execution, call, wanted, jobs)
+        chosen = yield from _gather(execution, turn, call, wanted, needs_all)
+    else:
+        yield from execution.take_turn(turn, call)
+        chosen = {call.sources[index] for index in call.answer}
+        if not chosen <= set(wanted):
+            error = LookupError(
+                f"wait {call.name!r} was answered by a source that it no longer has; restore the source"
+            )
+            raise execution.park("code-changed", error)
+    return [index for index, topic in enumerate(wanted) if topic in chosen]
+
+
+def _gather(
+    execution: Execution, turn: Turn, call: CallRecord, wanted: tuple[bytes, ...], needs_all: bool
+) -> Steps[set[bytes]]:
+    """Wait for sources, record the answer, and return the topics in it."""
+    while True:
+        is_due = _is_due(execution, call)
+        ready = yield Read(partial(topics.read_ready, inbox=execution.history.inbox, topics=wanted))
+        missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
+        if is_due or not missing or (ready and not needs_all):
+            break
+        reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "event"
+        if needs_all:
+            first = topics.in_checking_order(missing)[0]
+            yield from _block(execution, turn, call, reason, topics=(first,), gather=call.key)
+        else:
+            yield from _block(execution, turn, call, reason, topics=tuple(missing))
+
+    chosen = sorted(ready, key=lambda topic: ready[topic].position)
+    if not needs_all:
+        del chosen[1:]
+    if chosen and not (needs_all and missing):
+        last = ready[chosen[-1]]
+        yield from _take_turn(execution, turn, last.record.at, last.position)
+    else:
+        yield from _take_turn(execution, turn, call.due_at)
+    answer = set(chosen)
+    yield from execution.record(call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer))
+    return answer
+
+
+def _record_sources(
+    execution: Execution, call: CallRecord, wanted: tuple[bytes, ...], jobs: list[Row[JobRecord]]
+) -> Steps[None]:
+    """Record what a wait is for. A `watch` keeps each job from being deleted, as its parent does for a child."""
+    yield from _check_can_finish(execution, jobs)
+    updates = {call_id(call): Update(call, {"sources": wanted})}
+    for row in jobs:
+        watch = CallRecord(execution.key, "watch", keys.key_of(row.record), row.record.handler)
+        if row.record.parent != execution.key and execution.history.record_of(watch) is None:
+            updates[call_id(watch)] = Update(watch, {})
+    yield from execution.record_all(list(updates.values()))
+
+
+def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps[None]:
+    """Park the job if it would wait for itself, or for a job that its own `ordered_by` value holds back."""
+    own = execution.job
+    later = [
+        row
+        for row in jobs
+        if row.record.handler == own.handler
+        and row.record.operation >= own.operation
+        and row.record.status in UNFINISHED
+    ]
+    for row in later:
+        if row.record.operation == own.operation:
+            raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself"))
+    if not own.order or not later:
+        return
+    payloads = yield Read(partial(reading.read_payloads, jobs=later))
+    for row, payload in zip(later, payloads, strict=True):
+        if own.order == (row.record.order or intake.try_order(execution.ctx, execution.handler, payload)):
+            error = RuntimeError(
+                f"job {own.op_id!r} would wait for job {row.record.op_id!r}, which has the same ordered_by value and "
+                "cannot start before it ends; give the jobs different values or different handlers"
+            )
+            raise execution.park("conflict", error)
+
+
+def patched(execution: Execution, turn: Turn, name: Any) -> Steps[bool]:
+    """Return whether the job first reached this point with code that has this call. See `App.patched`."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    call = execution.new_call(turn, "patch", encode_key(name), name)
+    yield from execution.reach(turn, call)
+    if (answer := _patch_answer(execution, call)) is not None:
+        yield from execution.take_turn(turn, call)
+        return answer
+    yield from execution.replay.catch_up(turn)
+    if (answer := _patch_answer(execution, call)) is not None:  # Another branch has asked meanwhile.
+        return answer
+    unreached = execution.replay.unreached.copy().values()
+    is_new = not any(other.kind != "patch" and not other.is_skipped for other in unreached)
+    execution.patches.setdefault(name, is_new)
+    if not execution.is_dry:
+        yield from execution.record(call, answer=(int(execution.patches[name]),), is_skipped=False)
+    return execution.patches[name]
+
+
+def _patch_answer(execution: Execution, call: CallRecord) -> bool | None:
+    known = execution.history.record_of(call)
+    if known is None or known.is_skipped or not known.answer:
+        return None
+    return bool(known.answer[0])

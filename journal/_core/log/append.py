@@ -36,11 +36,28 @@ _Draft = tuple[bytes, Any]
 _Result = Committed | AlreadyCommitted
 
 
+_Request = _store.Write | _store.Decision
+Commit = Callable[[_Request, list[OperationRecord]], Steps[_store.Receipt | _store.Conflict]]
+"""Commits the request that appends some operations, with changes of its own. A conflict has only the request's rows."""
+
+
 class Encoded(msgspec.Struct, frozen=True):
-    """Operations for `append` that are already encoded, by op_id. `extend(write)` adds changes to the same commit."""
+    """Operations for `append` that are already encoded, by op_id, and the function that commits them."""
 
     drafts: dict[str, _Draft]
-    extend: Callable[[_store.Write | _store.Decision], _store.Decision]
+    commit: Commit
+
+
+def extended(request: _Request, extra: _store.Write) -> _Request:
+    """Return a request that also has the guards, records and rows of `extra`, after its own."""
+    if isinstance(request, _store.Decision):
+        return _store.Decision(lambda reader, cache: _extend(request.decide(reader, cache), extra))
+    return _extend(request, extra)
+
+
+def _extend(write: _store.Write, extra: _store.Write) -> _store.Write:
+    records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
+    return replace(write, guards=write.guards | extra.guards, records=records, rows=rows)
 
 
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
@@ -67,9 +84,9 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     if replica is not None:
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     schema = schema or hooks.schema
-    extend = None
+    commit = None
     if type(operations) is Encoded:
-        op_ids, drafts, extend = list(operations.drafts), operations.drafts, operations.extend
+        op_ids, drafts, commit = list(operations.drafts), operations.drafts, operations.commit
     else:
         op_ids, drafts = encode_operations(schema, stream, operations)
     epoch = hooks.epochs.get(stream, FIRST_EPOCH)
@@ -85,9 +102,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
             payload_hash = sha256(payload).digest()[: _store.DIGEST_BYTES]  # `digest`, inlined for speed
             records.append(OperationRecord(stream, number, op_id, actor, at, payload_hash, payload))
         if expected is None and replica is None and not hooks.run_on_append:
-            reply = yield extend(_store.Write(guards, records)) if extend else _store.Write(guards, records)
+            write = _store.Write(guards, records)
+            reply: Any = (yield from commit(write, records)) if commit else (yield write)
         else:
-            reply = yield from _commit_checked(hooks, guards, records, expected, extend, replica=replica)
+            reply = yield from _commit_checked(hooks, guards, records, expected, commit, replica=replica)
         if type(reply) is _store.Receipt:
             sequence, offset = reply.sequence, reply.position - reply.sequence
             for op_id, (_, value) in new.items():
@@ -134,7 +152,7 @@ def _commit_checked(
     guards: dict[bytes, int],
     records: list[OperationRecord],
     expected: int | None,
-    extend: Callable[[_store.Decision], _store.Decision] | None,
+    commit: Commit | None,
     *,
     replica: str | None,
 ) -> Steps[_store.Receipt | _store.Conflict]:
@@ -169,7 +187,7 @@ def _commit_checked(
     while True:
         with contextlib.suppress(snapshots.StaleStateError):
             decision = _store.Decision(partial(as_hook, decide, loaded))
-            reply: _store.Receipt | _store.Conflict = yield extend(decision) if extend else decision
+            reply = (yield from commit(decision, records)) if commit else (yield decision)
             if isinstance(reply, _store.Receipt) and isinstance(reply.write.records[0], ReplicaRecord):
                 reply = replace(reply, position=reply.position + 1)
             if isinstance(reply, _store.Receipt) and hooks.reducer is not None:

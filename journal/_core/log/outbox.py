@@ -8,10 +8,11 @@ To *drain* an entry is to append its operation to the log, or move it to `REFUSE
 from __future__ import annotations
 
 import contextlib
-from functools import partial
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from journal import _store
@@ -23,12 +24,13 @@ from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_stream
-from journal._limits import ACTOR_BYTES_MAX
-from journal._records import OutboxRow
+from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
+from journal._records import LabelRecord, OperationRecord, OutboxRow, SubmissionRecord
 from journal.errors import (
     CorruptRecordError,
     IdentityConflictError,
     InvalidOperationError,
+    JobNotFoundError,
     OperationRefusedError,
     error_text,
 )
@@ -38,9 +40,11 @@ _REFUSALS: Final = (
     CorruptRecordError,
     IdentityConflictError,
     InvalidOperationError,
+    JobNotFoundError,
     OperationRefusedError,
     TypeError,
     TypeMismatchError,
+    ValueError,
     ValueRejectedError,
 )
 """Errors that concern one entry or stream, and so must not hold up the others. `TypeError` comes from a faulty hook."""
@@ -52,11 +56,26 @@ class _TakenError(Exception):
     """Another handle has drained an entry."""
 
 
-def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], actor: Any) -> bytes:
+def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], actor: Any) -> OutboxRow:
     """Check a pair of op_id and operation as `append` does, and return its `OutboxRow`."""
     stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     (op_id,), drafts = append.encode_operations(schema, stream, [item])
-    return _store.encode(OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0]))
+    return OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0])
+
+
+def entry_of(row: _store.Row[None]) -> OutboxRow:
+    """Decode an entry. One that was inserted with SQL may be malformed; it then gets a `reason` and no content."""
+    entry = OutboxRow("", "", "", 0, b"null")
+    try:
+        entry = _store.decode_row(row, OutboxRow)
+        check_json_depth(entry.payload)
+        decode_json(entry.payload)
+    except (CorruptRecordError, ValueRejectedError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        if row.problem is not None:
+            raise
+        problem = error if isinstance(error, ValueRejectedError) else "enqueue only through this library"
+        return msgspec.structs.replace(entry, payload=b"null", reason=f"the entry is malformed: {problem}")
+    return entry
 
 
 def first_page(reader: _store.Reader) -> list[_store.Row[None]]:
@@ -79,12 +98,19 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
     while ctx.drains_outbox and done <= (limit or 0) and (rows := (yield Read(first_page))):
         if limit is None:
             limit = yield Read(_backlog)
-        entries = [(row.key, _store.decode_row(row, OutboxRow)) for row in rows]
+        entries = [(row.key, entry_of(row)) for row in rows]
         with contextlib.suppress(_TakenError):
-            for _, group in groupby(entries, lambda entry: (entry[1].stream, entry[1].actor)):
-                yield from _drain_group(ctx, hooks, batch := list(group), appended)
+            for _, group in groupby(entries, _group_of):
+                batch = list(group)
+                yield from _drain_group(ctx, hooks, batch, appended)
                 done += len(batch)
     return sum(appended)
+
+
+def _group_of(item: tuple[bytes, OutboxRow]) -> object:
+    """Return a value that the entries share which one commit can append."""
+    key, entry = item
+    return key if entry.event is not None or entry.reason else (entry.stream, entry.actor)
 
 
 def _backlog(store: Any) -> int:
@@ -97,34 +123,58 @@ def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[i
     The size of each commit is added to `appended`, so it is counted even if another process takes the remaining entries.
     """
     key, first = entries[0]
+    if first.reason:
+        yield from _refuse(key, first, first.reason)
+        return
     try:
+        if first.event is not None:
+            at = ctx.now()
+            yield _deleting(entries, _store.Decision(lambda reader, _: ctx.deliver(reader, first, at)))
+            return
         if len({entry.op_id for _, entry in entries}) == len(entries):
             appended.append((yield from _append(ctx, hooks, entries)))
             return
     except _REFUSALS as error:
         if len(entries) == 1:
-            reason = error_text(error, ctx.redact)
-            yield _deleting(
-                entries, _store.Write(rows=[(_store.REFUSED + key[1:], _store.encode(replace(first, reason=reason)))])
-            )
-            yield Log("error", "outbox_refused", {"stream": first.stream, "op_id": first.op_id, "error": reason})
+            yield from _refuse(key, first, error_text(error, ctx.redact))
             return
     half = len(entries) // 2
     yield from _drain_group(ctx, hooks, entries[:half], appended)
     yield from _drain_group(ctx, hooks, entries[half:], appended)
 
 
+def _refuse(key: bytes, entry: OutboxRow, reason: str) -> Steps[None]:
+    refused = (_store.REFUSED + key[1:], _store.encode(replace(entry, reason=reason)))
+    yield _deleting([(key, entry)], _store.Write(rows=[refused]))
+    yield Log("error", "outbox_refused", {"stream": entry.stream, "op_id": entry.op_id, "error": reason})
+
+
 def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
     for _, entry in entries:  # An entry may have been inserted with SQL instead of `enqueue`.
-        check_json_depth(entry.payload)
+        check_name(entry.op_id, "op_id", OP_ID_BYTES_MAX)
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
-    first, deleting = entries[0][1], partial(_deleting, entries)
-    results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, deleting), first.actor, None)
+    by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}
+
+    def commit(request: _store.Write | _store.Decision, operations: list[OperationRecord]) -> Steps[Any]:
+        options = [record for operation in operations for record in _job_options(operation, *by_id[operation.op_id])]
+        return (yield _deleting(entries, append.extended(request, _store.Write(records=options))))
+
+    first = entries[0][1]
+    results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, commit), first.actor, None)
     appended = sum(not result.repeated for result in results)
     if not appended:
-        yield deleting(_store.Write())
+        yield _deleting(entries, _store.Write())
     return appended
+
+
+def _job_options(operation: OperationRecord, number: int, entry: OutboxRow) -> Iterator[SubmissionRecord | LabelRecord]:
+    """Yield the records for the delay and the labels with which `Handler.submit` has enqueued an operation."""
+    identity = (operation.stream, operation.epoch, operation.op_id)
+    if entry.not_before > operation.at:
+        yield SubmissionRecord(*identity, at=operation.at, not_before=entry.not_before)
+    if entry.labels:
+        yield LabelRecord(entry.handler, *identity, at=operation.at, number=number, labels=entry.labels)
 
 
 def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _store.Decision:
@@ -133,7 +183,7 @@ def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _st
 
     def decide(reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
         # Compare the content too. After a failover, a new entry can have the ID of a lost one.
-        if [(row.key, _store.decode_row(row, OutboxRow)) for row in reader.get(keys) if row] != entries:
+        if [(row.key, entry_of(row)) for row in reader.get(keys) if row] != entries:
             raise _TakenError
         write = request.decide(reader, cache) if isinstance(request, _store.Decision) else request
         return replace(write, rows=[*write.rows, *((key, None) for key in keys)])
@@ -147,26 +197,18 @@ def drain_entry(ctx: Context, hooks: Hooks, entry_id: int) -> Steps[None]:
     while (rows := (yield Read(lambda reader: reader.get(keys))))[0] and ctx.drains_outbox:
         yield from drain(ctx, hooks, 0)
     if rows[1]:
-        entry = _store.decode_row(rows[1], OutboxRow)
+        entry = entry_of(rows[1])
         raise OperationRefusedError(entry.stream, entry.op_id, entry.actor, f"outbox entry {entry_id}: {entry.reason}")
 
 
 def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
     """Return the waiting and refused entries in ID order. See `Journal.outbox`."""
     rows = [*_store.scan_all(reader, _store.OUTBOX), *_store.scan_all(reader, _store.REFUSED)]
-    found = {int.from_bytes(row.key[1:]): _store.decode_row(row, OutboxRow) for row in rows}
+    found = {int.from_bytes(row.key[1:]): entry_of(row) for row in rows}
     return [
-        OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, _plain_operation(row), row.reason)
+        OutboxEntry(number, row.stream, row.op_id, row.actor, row.at, decode_json(row.payload), row.reason)
         for number, row in sorted(found.items())
     ]
-
-
-def _plain_operation(entry: OutboxRow) -> Any:
-    try:
-        check_json_depth(entry.payload)
-    except ValueRejectedError:
-        return None
-    return decode_json(entry.payload)
 
 
 def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
@@ -177,7 +219,7 @@ def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
         (row,) = reader.get([_store.REFUSED + suffix])
         if row is None:
             return _store.Write()
-        again = _store.encode(replace(_store.decode_row(row, OutboxRow), reason=None)) if retry else None
+        again = _store.encode(replace(entry_of(row), reason=None)) if retry else None
         return _store.Write(
             rows=[(row.key, None), (_store.OUTBOX + suffix, again)], space_class=_store.SpaceClass.CLEANUP
         )

@@ -56,6 +56,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
         epoch, last = yield Read(compaction.locate)
         if last > epoch.start and not epoch.is_state_erased:
             state = yield from Projector(hooks, stream).catch_up()
+    yield Read(partial(job_reading.check_not_awaited, stream=stream, through=compaction.through), is_long=True)
     yield _store.Decision(partial(compaction.decide, ctx.now(), state))
     yield from _drop_payloads(hooks.schema, stream)
     return Cursor((yield Read(partial(read_floor, stream=stream))))
@@ -123,6 +124,8 @@ class _Compaction(msgspec.Struct, frozen=True):
 
     def _check_cursors(self, reader: _store.Reader, last: int) -> None:
         for saved in read_cursors(reader):
+            if saved.name.startswith(job_reading.CURSOR_PREFIX):  # It may lag behind jobs that have finished.
+                continue
             is_behind = saved.stream in (None, self.stream) and saved.cursor < last
             if is_behind and cursor_key(saved.name) not in self.past_cursors:
                 reason = (
@@ -252,4 +255,5 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         record = _records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 
+    yield Read(lambda reader: job_reading.check_not_awaited(reader, stream, reader.head()), is_long=True)
     return int((yield _store.Decision(decide)).write.answer)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, assert_never
 
 import msgspec
 
@@ -11,8 +11,8 @@ from journal import _records
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import event_of
-from journal._core.jobs.reading import key_of
 from journal._core.validation import check_int, check_limit
+from journal._job_keys import is_ready, key_of, split_count_key, split_job_key
 from journal._store import (
     PAGE_RECORDS,
     Reader,
@@ -28,6 +28,31 @@ _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     _records.ReplicaRecord: ("stream", "replica", "actor"),
     _records.PrunedRecord: ("first",),
 }
+
+JOB_EVENTS: Final = {
+    "pending": "job_queued",
+    "running": "job_started",
+    "waiting": "job_suspended",
+    "parked": "job_parked",
+    "completed": "job_completed",
+    "cancelled": "job_cancelled",
+}
+"""The log event for a job's record with each status."""
+APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
+    ("durability/call", None): ("info", "call_recorded"),
+    ("durability/event", None): ("info", "event_delivered"),
+    ("durability/event", "expired"): ("info", "wait_expired"),
+    ("durability/event", "rejected"): ("warning", "event_rejected"),
+    ("durability/submission", None): ("info", "submission_recorded"),
+    ("durability/labels", None): ("info", "labels_recorded"),
+    ("durability/pause", "paused"): ("info", "work_paused"),
+    ("durability/pause", "active"): ("info", "work_resumed"),
+    ("durability/pause", "retired"): ("info", "handler_retired"),
+    ("durability/schedule", None): ("info", "schedule_recorded"),
+    ("durability/limit", None): ("info", "limit_recorded"),
+}
+"""The level and the log event for the other records of an app, by their kind and their outcome or state."""
+APP_KINDS: Final = frozenset({"durability/job", "durability/park", *(kind for kind, _ in APP_EVENTS)})
 
 
 def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]]:
@@ -73,19 +98,90 @@ def _decode_log_entry(row: Row[_records.LogRecord]) -> LogEntry:
 
 
 def describe(record: _records.AppRecord, *, with_content: bool = False) -> dict[str, Any]:
-    """Return a record's fields for logging. `with_content` adds its result, arguments or value, for a `LogEntry`."""
-    job = key_of(record) if isinstance(record, _records.JobRecord) else record.job
-    fields: dict[str, Any] = {"handler": job[9:].decode(), "operation_position": int.from_bytes(job[:8])} if job else {}
-    if isinstance(record, _records.JobRecord):
-        fields |= {name: getattr(record, name) for name in ("stream", "op_id", "status", "reason", "error", "wait")}
-        fields |= {"due_at": record.due_at or None, "key": record.effect and decode_key(record.effect)}
-        label, content = "result", record.result
-    elif isinstance(record, _records.CallRecord):
-        fields |= {record.kind: record.name, "key": decode_key(record.key), "due_at": record.due_at or None}
-        label, content = "arguments", record.arguments
-    else:
-        fields["wait"] = record.name
-        label, content = "value", record.value
-    if not isinstance(record, _records.CallRecord) and record.actor:
-        fields |= {"actor": record.actor, "note": record.note}
-    return fields | {label: decode_json(content)} if content and with_content else fields
+    """Return a record's fields for logging. `with_content` adds what a `LogEntry` may show, but a log event may not."""
+    content: dict[str, Any] = {}
+    match record:
+        case _records.JobRecord():
+            fields = _job_fields(record)
+            content = {"result": record.result, "traceback": record.traceback}
+        case _records.CallRecord():
+            fields = _call_fields(record)
+            content = {"arguments": record.arguments, "traceback": record.traceback}
+        case _records.EventRecord():
+            fields = _event_fields(record)
+            content = {"value": record.value}
+        case _records.SubmissionRecord():
+            parent = f"{split_job_key(record.parent)[0]}/{record.parent_id}" if record.parent else None
+            fields = {
+                "stream": record.stream,
+                "op_id": record.op_id,
+                "due_at": record.not_before or None,
+                "parent": parent,
+            }
+        case _records.LabelRecord():
+            fields = {"handler": record.handler, "op_id": record.op_id}
+            content = {"labels": dict(record.labels)}
+        case _records.PauseRecord():
+            fields = {record.kind: record.name, "state": record.state}
+        case _records.ScheduleRecord():
+            fields = {"handler": record.name, "when": record.when, "timezone": record.timezone}
+            fields["last_tick"] = record.last_tick or None
+        case _records.LimitRecord():
+            name, value = split_count_key(record.count)
+            fields = {"limit": name, "by": value.hex() or None} if name else {"function": value.decode()}
+            fields["held_until"] = record.held_until or None
+        case _:
+            assert_never(record)
+    if actor := getattr(record, "actor", None):
+        fields.update(actor=actor, note=getattr(record, "note", None))
+    if with_content:
+        fields |= {
+            name: decode_json(value) if isinstance(value, bytes) else value for name, value in content.items() if value
+        }
+    return fields
+
+
+def _job_identity(job: bytes) -> dict[str, Any]:
+    if not job:
+        return {}
+    handler, operation = split_job_key(job)
+    return {"handler": handler, "operation_position": operation}
+
+
+def _job_fields(job: _records.JobRecord) -> dict[str, Any]:
+    fields = _job_identity(key_of(job))
+    fields |= {name: getattr(job, name) for name in ("stream", "op_id", "status", "reason", "error", "wait")}
+    fields["due_at"] = job.due_at if job.status == "waiting" else None
+    fields["key"] = job.effect and decode_key(job.effect)
+    if job.status == "waiting" and is_ready(job):
+        fields["is_due"] = True
+    return fields
+
+
+def _call_fields(call: _records.CallRecord) -> dict[str, Any]:
+    fields = _job_identity(call.job) | {call.kind: call.name, "due_at": call.due_at or None}
+    if call.kind != "watch":
+        fields["key"] = decode_key(call.key)
+    return fields
+
+
+def _event_fields(event: _records.EventRecord) -> dict[str, Any]:
+    fields = _job_identity(event.job) | {"wait": event.name}
+    if event.id is not None:
+        fields["event_id"] = event.id
+    if event.value is None:
+        fields["outcome"] = "expired"
+    elif event.error is not None:
+        fields.update(outcome="rejected", error=event.error)
+    return fields
+
+
+def app_event(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
+    """Return the level and the name of the log event for a record of an app, given its kind and its `describe`."""
+    if "status" in fields:
+        if fields["reason"] == "erased" and fields["status"] in _records.FINISHED:
+            return "info", "job_erased"
+        if fields.get("is_due"):
+            return "info", JOB_EVENTS["pending"]
+        return "warning" if fields["error"] else "info", JOB_EVENTS[fields["status"]]
+    return APP_EVENTS[kind, fields.get("outcome") or fields.get("state")]

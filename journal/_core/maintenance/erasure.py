@@ -18,12 +18,15 @@ from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import is_open
 from journal._core.jobs import changes, reading as job_reading
+from journal._core.jobs.states import combine, supersede
+from journal._core.log import outbox
 from journal._core.log.cursors import read_cursors
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.maintenance import monitoring
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
+from journal._job_keys import CALLERS, CALLS, EVENTS, FINISH_TIMES, JOBS, callee_key, labels_key
 from journal._records import (
     CLEARED,
     CONTENT_FIELDS,
@@ -35,16 +38,11 @@ from journal._records import (
     CompactionRecord,
     EffectEntry,
     JobRecord,
+    LabelRecord,
     OperationRecord,
-    OutboxRow,
     is_erased,
 )
 from journal._store import (
-    CALLERS,
-    CALLS,
-    EVENTS,
-    FINISH_TIMES,
-    JOBS,
     REFUSED,
     SNAPSHOTS,
     TIME_MAX,
@@ -54,9 +52,7 @@ from journal._store import (
     Reader,
     Row,
     Write,
-    callee_key,
     checked,
-    decode_row,
     index_keys,
     pack_u64,
     prefix_end,
@@ -75,7 +71,7 @@ _BATCH_OPERATIONS: Final = 32
 """Operations per write. This bounds how long other writers wait."""
 
 
-def erase_job(ctx: Context, find: changes.Find, actor: str, note: str) -> Steps[int]:
+def erase_job(ctx: Context, find: job_reading.Find, actor: str, note: str) -> Steps[int]:
     """Erase a finished job's content, and return the number of records erased. See `Admin.erase`."""
     found: JobRecord = (yield Read(find, is_long=True)).record
     stream = found.stream
@@ -164,7 +160,7 @@ def expire(ctx: Context, handlers: Iterable[str], cutoff: int, start: bytes) -> 
 
 def _drop_refused(stream: str, op_id: str | None) -> Steps[int]:
     """Delete a stream's refused outbox entries, limited to `op_id` if it is given. Return the number deleted."""
-    entries = yield Read(lambda reader: {row.key: decode_row(row, OutboxRow) for row in scan_all(reader, REFUSED)})
+    entries = yield Read(lambda reader: {row.key: outbox.entry_of(row) for row in scan_all(reader, REFUSED)})
     rows = [(key, None) for key, entry in entries.items() if entry.stream == stream and op_id in (None, entry.op_id)]
     yield Write(rows=rows)
     return len(rows)
@@ -202,12 +198,15 @@ class _Plan:
                 rewrites.append((position, record))
             if row.key:
                 writes.append(Write({row.key: position}))
-            if row.key.startswith(JOBS) and not is_erased(row.record):
-                writes.append(changes.supersede(row, at, result=ERASED, reason="erased", error=None, **self._signature))
+            if isinstance(record, LabelRecord):
+                writes.append(Write(rows=[(key, None) for key in index_keys(row.record)[1:]]))
+            elif row.key.startswith(JOBS) and not is_erased(row.record):
+                blanks = {"result": ERASED, "reason": "erased", "error": None, "traceback": None, "labels": ()}
+                writes.append(supersede(row, at, **blanks, **self._signature))
             elif row.key and getattr(record, "kind", None) == "effect" and record.due_at is not None:
                 # A worker may hold the old version, and would copy its arguments.
-                writes.append(changes.supersede(replace(row, record=record), at, due_at=None))
-        return replace(changes.combine(*writes), rewrites=rewrites)
+                writes.append(supersede(replace(row, record=record), at, due_at=None))
+        return replace(combine(writes), rewrites=rewrites)
 
     def has_state(self, stream: str) -> bool:
         """Return whether a reducer depends on a stream's operations."""
@@ -225,7 +224,8 @@ class _Plan:
                     self._add(row)
                     if table == JOBS:
                         self._check_job(row.record)
-                    elif table == CALLS:
+                        self._add_labels(row.record)
+                    elif table == CALLS and row.record.kind in ("effect", "step"):
                         self.add_callee(row.record.kind, row.record.key, row)
             for kind, key in linked.get(position, ()):
                 self.add_callee(kind, key)
@@ -259,15 +259,23 @@ class _Plan:
     def _add(self, row: Row) -> None:
         self.rows |= {version.position: version for version in monitoring.read_versions(self.reader, row)}
 
+    def _add_labels(self, job: JobRecord) -> None:
+        for row in filter(None, self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)])):
+            self._add(row)
+
     def _job_of(self, call: Row) -> Row | None:
         return self.reader.get([JOBS + call.record.job])[0]
 
     def _has_expired(self, job: JobRecord) -> bool:
-        return job.status in FINISHED and not job.owner and (job.at <= self._cutoff or is_erased(job))
+        is_over = job.status in FINISHED and not (job.owner or job.holds_order or job.cancels_children)
+        return is_over and (job.at <= self._cutoff or is_erased(job))
 
     def _check_job(self, job: JobRecord) -> None:
         if not self._has_expired(job):
             raise JobConflictError(job.handler, job.op_id, "it still needs the content; let it finish or cancel it")
+        if not is_erased(job) and (waiter := job_reading.find_unfinished_waiter(self.reader, job)):
+            problem = f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read its result; let that finish"
+            raise JobConflictError(job.handler, job.op_id, problem)
 
     def _check_consumers(self, position: int, operation: OperationRecord) -> None:
         """Raise if a handler or the user of a saved cursor still has to process the operation at `position`."""
@@ -280,7 +288,7 @@ class _Plan:
                     problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
                     raise InvalidCompactionError(stream, problem, saved.name)
                 handler = saved.name.removeprefix(job_reading.CURSOR_PREFIX)
-                self._check_job(job_reading.find_job(self.reader, handler, operation.op_id).record)
+                self._check_job(job_reading.find_job(self.reader, job_reading.JobName(handler, operation.op_id)).record)
 
     def _check_effect(self, state: Row | None, calls: list[Row]) -> None:
         if state is None:
@@ -302,11 +310,16 @@ class _Plan:
                 return record
             fingerprint = self._ctx.codec.fingerprint(decode_json(record.payload))
             return replace(record, payload=b"", fingerprint=ERASED_PREFIX + fingerprint)
-        content, texts = CONTENT_FIELDS[type(record)], ["error"] if is_erased(record) else ["error", "note"]
+        if isinstance(record, LabelRecord):
+            return replace(record, labels=())
+        content = CONTENT_FIELDS[type(record)]
+        texts = ["error", "traceback"] if is_erased(record) else ["error", "traceback", "note"]
         is_decision = isinstance(record, EffectEntry) and (record.via is VIA_RESOLVE or record.phase is CLEARED)
         if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):
             texts.append("reason")
         blanks: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}
+        if getattr(record, "labels", ()):
+            blanks["labels"] = ()
         if blanks or getattr(record, content) not in (None, b"null"):
             blanks[content] = ERASED
         return replace(record, **blanks)

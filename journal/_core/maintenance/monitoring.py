@@ -11,19 +11,25 @@ from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
+from journal import _job_keys as keys
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._core.effects import reading as effect_reading
 from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
-from journal._core.jobs import reading as job_reading
+from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
-from journal._core.jobs.reading import after_cursor, find_job, info_of, read_handlers
+from journal._core.jobs.pauses import read_pauses
+from journal._core.jobs.reading import JobName, find_job, info_of, read_handlers
+from journal._core.log import outbox
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
+from journal._job_keys import EVENTS, FINISH_TIMES, JOBS, status_prefix
 from journal._records import (
     ERASED,
+    FAILED,
+    IDEMPOTENT,
     INTENT,
     STATUSES,
     UNCERTAIN,
@@ -31,16 +37,10 @@ from journal._records import (
     VIA_RECONCILE,
     CallRecord,
     HandlerRow,
-    OutboxRow,
+    JobRecord,
 )
 from journal._store import (
-    BLOCKED,
-    DUE,
     EFFECTS,
-    EVENTS,
-    FINISH_TIMES,
-    JOB_STATUSES,
-    JOBS,
     OPEN,
     OUTBOX,
     PAGE_RECORDS,
@@ -53,9 +53,7 @@ from journal._store import (
     Row,
     Store,
     checked,
-    decode_row,
     identity_key,
-    name_key,
     pack_u64,
     prefix_end,
     read_restored,
@@ -65,7 +63,17 @@ from journal._store import (
     superseded,
 )
 from journal.errors import JobNotFoundError
-from journal.values import Activity, EffectDetail, HandlerStatus, JobDetail, JobPage, LogEntry, Status, WorkerInfo
+from journal.values import (
+    Activity,
+    EffectDetail,
+    HandlerStatus,
+    JobDetail,
+    JobPage,
+    LogEntry,
+    Pause,
+    Status,
+    WorkerInfo,
+)
 
 ACTIVITY_JOBS_MAX: Final = 1_000
 """`activity` reads at most this many finished jobs, and this many operations of each stream."""
@@ -76,19 +84,20 @@ _CALLERS_MAX: Final = 20
 def status(store: Any, now: int) -> Status:
     """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
     head, restored = store.head(), read_restored(store)
-    workers = [
-        WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in job_reading.read_workers(store)
-    ]
-    handlers = [_handler_status(store, name, saved, now) for name, saved in read_handlers(store).items()]
+    listed = job_reading.read_workers(store).values()
+    workers = [WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in listed]
+    handlers = _handler_statuses(store, read_handlers(store), now)
     counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
     phases = [state.record.phase for state in _needing_attention(store)]
     is_unconfirmed = restored is not None and not restored.confirmed_at
-    ages = [(now - decode_row(row, OutboxRow).at) / 1e9 for row in islice(_recorded(store, OUTBOX, 1, 0), 1)]
+    ages = [(now - outbox.entry_of(row).at) / 1e9 for row in islice(_recorded(store, OUTBOX, 1, 0), 1)]
+    duplicates = sum(1 for _ in late_successes.read_duplicates(store))
+    pauses = [Pause(p.kind, p.name, p.at, p.actor, p.note) for p in read_pauses(store) if p.state == "paused"]
     refused = store.count(REFUSED)
     return Status(
         at=now,
         head=head,
-        needs_operator=bool(counts["parked"] or phases or refused or is_unconfirmed),
+        needs_operator=bool(counts["parked"] or phases or duplicates or refused or is_unconfirmed),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
         uncertain=phases.count(UNCERTAIN),
         stalled=len(phases) - phases.count(UNCERTAIN),
@@ -98,26 +107,60 @@ def status(store: Any, now: int) -> Status:
         restore_unconfirmed=is_unconfirmed,
         handlers=handlers,
         workers=workers,
+        overdue=sum(len(worker.overdue) for worker in listed),
+        duplicates=duplicates,
+        pauses=pauses,
         **counts,
     )
 
 
-def _handler_status(store: Any, name: str, saved: HandlerRow, now: int) -> HandlerStatus:
-    counts = {status: store.count(_status_prefix(status, name)) for status in UNFINISHED}
-    ready_at = [now]
-    if first := next(_backlog(store, name, saved.stream, 1, 0), None):
-        job = first.record
-        (operation,) = store.get([identity_key(job.stream, job.epoch, job.op_id)])
-        cancelled = sum(1 for _ in _recorded(store, _status_prefix("cancelled", name), PAGE_RECORDS, job.operation))
-        counts["pending"] += read_stream(store, job.stream)[1] - operation.record.sequence + 1 - cancelled
-        ready_at.append(job.submitted_at)
-    for prefix in (_status_prefix("pending", name), DUE + name_key(name)):
-        ready_at += [row.record.due_at or row.record.at for row in islice(_recorded(store, prefix, 1, 0), 1)]
-    return HandlerStatus(name, saved.stream, backlog_seconds=(now - min(ready_at)) / 1e9, **counts)
+def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:
+    due_since = dict.fromkeys(handlers, now)
+    for job in chain(_first_ready(store), _overdue_timers(store, now)):
+        due_since[job.handler] = min(due_since.get(job.handler, now), job.ready_at or job.due_at or job.at)
+    return [_handler_status(store, name, saved, due_since[name], now) for name, saved in handlers.items()]
 
 
-def _status_prefix(status: str, handler: str) -> bytes:
-    return JOB_STATUSES + name_key(status) + name_key(handler)
+def _first_ready(reader: Reader) -> Iterator[JobRecord]:
+    """Yield the first job of each lane."""
+    start = keys.READY
+    while rows := job_reading.first_rows(reader, keys.READY, 1, start):
+        yield rows[0].record
+        start = prefix_end(keys.lane_prefix(rows[0].record))
+
+
+def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
+    """Yield the jobs whose deadlines passed first, and that no worker has made ready."""
+    rows = islice(scan_valid(reader, keys.TIMERS, keys.TIMERS + pack_u64(max(now, 0))), PAGE_RECORDS)
+    return (row.record for row in rows if isinstance(row.record, JobRecord) and row.record.status == "waiting")
+
+
+def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
+    counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
+    times = [due_since]
+    times += [
+        row.record.ready_at or row.record.at
+        for row in islice(_recorded(store, status_prefix("pending", name), 1, 0), 1)
+    ]
+    if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:
+        # Beyond the first page, a job counts as pending until a worker has seen its delay.
+        delayed = sum(job.status == "waiting" for job in first)
+        counts["waiting"] += delayed
+        counts["pending"] += _count_unrecorded(store, first) - delayed
+        times += [job.due_at or job.submitted_at for job in first]
+    return HandlerStatus(name, saved.stream, backlog_seconds=(now - min(times)) / 1e9, **counts)
+
+
+def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
+    """Return the number of a handler's jobs that have no record, given the first page of them."""
+    if len(first) < PAGE_RECORDS:
+        return len(first)
+    job = first[-1]
+    (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
+    later = read_stream(reader, job.stream)[1] - operation.record.sequence if operation else 0
+    for status in STATUSES:
+        later -= sum(1 for _ in _recorded(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1))
+    return len(first) + max(later, 0)
 
 
 def _recorded(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[Row]:
@@ -125,7 +168,7 @@ def _recorded(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[
 
 
 def _backlog(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row]:
-    return (row for row in after_cursor(reader, handler, stream, page, start - 1) if not row.position)
+    return job_reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
 
 
 def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, after: Any, limit: Any) -> JobPage:
@@ -143,12 +186,14 @@ def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, af
         end = int(position) + (name < last_name)
         if op_id is not None:
             with contextlib.suppress(JobNotFoundError):
-                row = find_job(reader, name, op_id)
+                row = find_job(reader, JobName(name, op_id))
                 sources.append([row] if row.record.status in statuses and row.record.operation < end else [])
             continue
-        reads = [partial(_recorded, reader, _status_prefix(each, name)) for each in statuses]
-        reads += [partial(_backlog, reader, name, saved.stream)] if "pending" in statuses else []
+        reads = [partial(_recorded, reader, status_prefix(each, name)) for each in statuses]
         sources += [_newest_first(read, end, limit + 1) for read in reads]
+        if "pending" in statuses or "waiting" in statuses:
+            backlog = _newest_first(partial(_backlog, reader, name, saved.stream), end, limit + 1)
+            sources.append(row for row in backlog if row.record.status in statuses)
     merged = heapq.merge(*sources, key=lambda row: (row.record.operation, row.record.handler), reverse=True)
     jobs = [info_of(row) for row in islice(merged, limit + 1)]
     following = f"{jobs[-2].operation_position}:{jobs[-2].handler}" if len(jobs) > limit else None
@@ -183,7 +228,8 @@ def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit:
 
 
 def _needing_attention(store: Store) -> Iterator[Row]:
-    retried = {row.record.effect for row in checked(scan_all(store, BLOCKED)) if row.record.status == "waiting"}
+    blocked = checked(scan_all(store, keys.WAITERS + keys.Topic.RESOLUTION))
+    retried = {row.record.effect for row in blocked if row.record.status == "waiting"}
     is_alive = cache(partial(job_reading.is_alive, store))
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
@@ -195,9 +241,13 @@ def _needing_attention(store: Store) -> Iterator[Row]:
 def is_stalled(reader: Reader, state: Row) -> bool:
     """Return whether an unfinished effect needs an operator, because no job or worker will continue it.
 
-    An app's effect that certainly did not happen is not stalled if its caller received that failure.
+    An app's effect that certainly did not happen is not stalled if its caller received that failure. Nor is a failed
+    idempotent effect of cancelled jobs, which any later caller can retry.
     """
     calls, jobs = _callers(reader, state.record.key)
+    is_retryable = state.record.guarantee is IDEMPOTENT and state.record.phase is FAILED
+    if is_retryable and jobs and len(jobs) == len(calls) and all(job.record.status == "cancelled" for job in jobs):
+        return any(call.resend for call in calls)
     if any(call.due_at is not None for call in calls) or any(
         job.record.status in ("pending", "running", "waiting") for job in jobs
     ):
@@ -241,7 +291,7 @@ def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
 def job_detail(reader: Reader, job: Row) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
     (operation,) = checked(reader.read_log(job.record.operation - 1, 1))
-    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + job_reading.key_of(job.record))]
+    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + keys.key_of(job.record))]
     effects = []
     for call in sorted(job_reading.read_calls(reader, job.record), key=lambda row: row.position):
         outcomes = read_outcomes(reader, call.record.kind, call.record.key)
@@ -299,7 +349,7 @@ def read_versions(reader: Reader, row: Row) -> list[Row]:
 
 
 def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
-    """Read a step's result or an effect's events, current state first. Return `[]` if `kind` is "wait"."""
+    """Read a step's result or an effect's events, current state first. Return `[]` for any other `kind`."""
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
     state = read_effect(reader, encoded_key) if kind == "effect" else None
@@ -323,7 +373,7 @@ def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
     events = [("submitted", at) for at in chain(*submitted)]
     events += [(job.status, job.at) for job in finished if job.handler in handlers]
     counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
-    current = [_handler_status(store, name, saved, now) for name, saved in handlers.items()]
+    current = _handler_statuses(store, handlers, now)
     unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
     for age in range(points):
         added, completed, cancelled = (counts[kind, age] for kind in ("submitted", "completed", "cancelled"))

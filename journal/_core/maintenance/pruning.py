@@ -113,7 +113,7 @@ def _decide_prune(
         if state.key.startswith(_store.EFFECTS):
             late = [event for event in late_events if event.record.key == state.record.key]
             events += late
-            rows += [(event.key, None) for event in late]
+            rows += [(key, None) for event in late for key in _store.index_keys(event.record)]
         rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
         if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
             guarantee = getattr(state.record, "guarantee", None)

@@ -17,7 +17,7 @@ from journal._core.jobs.changes import waking_jobs
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._limits import PROOF_BYTES_MAX
-from journal._records import ACCEPTED, CLEARED, FAILED, UNCERTAIN, VIA_RESOLVE, EffectEntry, Phase, PrunedRecord
+from journal._records import ACCEPTED, CLEARED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, EffectEntry, Phase, PrunedRecord
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
 from journal.errors import (
     EffectConflictError,
@@ -54,19 +54,32 @@ def resolve(
             raise EffectConflictError(key, "it is accepted and cannot be resolved; clear it to run it again", record)
         if phase is FAILED:
             yield from _reject_in_flight(ctx, key, state)
+            yield from _reject_silent_owner(ctx, key, state)
         entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
-        if isinstance((yield waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)), Receipt):
+        decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
+        if phase is FAILED:
+            decision = Decision(partial(_unless_succeeded, key, state, decision))
+        if isinstance((yield decision), Receipt):
             return
 
 
-def reject_known_success(reader: Reader, key: Any) -> None:
-    """Raise `EffectConflictError` if an effect's function returned, but its result was rejected or arrived late."""
-    state = read_state(reader, encode_key(key))
-    if state is not None and state.record.phase is not ACCEPTED:
-        late = [(row.record.first_at, row.record.reason) for row in read_late_events(reader, state.record.key)]
-        if has_succeeded(state.record) or (state.record.first_at, ACCEPTED.label) in late:
-            problem = "its history shows that an attempt succeeded; resolve it as accepted"
-            raise EffectConflictError(key, problem, record_of(state))
+def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+    """Apply a decision, unless the effect's function has returned and its result was rejected or arrived late."""
+    late = [(row.record.first_at, row.record.reason) for row in read_late_events(reader, state.record.key)]
+    if has_succeeded(state.record) or (state.record.first_at, ACCEPTED.label) in late:
+        problem = "its history shows that an attempt succeeded; resolve it as accepted"
+        raise EffectConflictError(key, problem, record_of(state))
+    return decision.decide(reader, cache)
+
+
+def _reject_silent_owner(ctx: Context, key: Any, state: Row) -> Steps[None]:
+    """Raise `EffectInFlightError` if a process without heartbeats may still send the effect's request."""
+    entry: EffectEntry = state.record
+    if entry.phase is not INTENT or 0 < entry.not_after <= ctx.now():
+        return
+    owner = yield Read(lambda _: ctx.store.owner_status(entry.owner))
+    if owner is not None and owner.is_silent:
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host, f"{entry.owner:016x}")
 
 
 def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
@@ -108,7 +121,8 @@ def confirm_restored(ctx: Context) -> Steps[None]:
         row = read_restored(reader)
         if row is None or row.confirmed_at:
             return Write()
-        return Write(rows=[(RESTORED_KEY, encode(msgspec.structs.replace(row, confirmed_at=now)))], answer=row)
+        confirmed = msgspec.structs.replace(row, confirmed_at=now, confirmed_head=reader.head())
+        return Write(rows=[(RESTORED_KEY, encode(confirmed))], answer=row)
 
     if (yield Read(confirm)).answer and (row := (yield Decision(confirm)).write.answer):
         yield Log("info", "journal_confirmed", {"incarnation": row.incarnation, "head": row.head})

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from journal._job_keys import CLAIMS
 from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
 from journal._storage.postgres import owners, schema
@@ -19,7 +20,7 @@ from journal._storage.postgres.session import ServerSession
 from journal._storage.postgres.snapshot import Snapshot, SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.verify import LogItem
-from journal._store import CLAIMS, OPEN, Row, encode, pack_u64
+from journal._store import OPEN, Row, encode, pack_u64
 from journal.errors import JournalBusyError
 from journal.values import Finding
 

@@ -4,91 +4,163 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import os
-import traceback
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, Final
 
 from journal._codec.payloads import ValueRejectedError
+from journal._core.jobs.changes import Ending
 from journal._core.jobs.execution import Execution
+from journal._core.jobs.queue import Claim
 from journal._core.jobs.reading import info_of
-from journal._core.requests import Suspended
+from journal._core.jobs.replay import QUIET_SECONDS
+from journal._core.requests import Steps, Suspended
 from journal._core.validation import describe_mistake
+from journal._job_keys import Topic
 from journal._limits import VALUE_BYTES_MAX
-from journal._store import Row
-from journal.app.registry import Registry
-from journal.app.session import JobScope, Session, current_job
+from journal._runtime.threads import call_on_loop
+from journal.app.scope import JobScope, enter_job
+from journal.app.session import Session, Sessions
+from journal.errors import error_text, mark_misuse, traceback_text
+
+_STUCK_SECONDS: Final = 5
+"""How long a suspended handler with threads gets to unwind. It may be waiting for a thread that the suspension ended."""
 
 
 class Runner:
-    """Runs one execution. An exception such as `SystemExit` is raised again after the job is released."""
+    """Runs the handler of one claim, and leaves the outcome in `ending` for the dispatcher to commit.
 
-    def __init__(self, registry: Registry, session: Session, execution: Execution, payload: bytes) -> None:
-        self._registry = registry
+    An exception such as `SystemExit` is raised again after `ending` is set.
+    """
+
+    def __init__(
+        self,
+        sessions: Sessions,
+        session: Session,
+        claim: Claim,
+        is_stopping: Callable[[], bool],
+        *,
+        is_dry: bool = False,
+    ) -> None:
+        self.ending: Ending | None = None
+        self._sessions = sessions
         self._session = session
-        self._execution = execution
-        self._payload = payload
-        self._function = registry.handlers[execution.job.handler]
-        self._scope = JobScope(registry.sessions, session, execution, os.getpid())
+        self._claim = claim
+        self._is_stopping = is_stopping
+        self._is_dry = is_dry
+        self._definition = session.registry.handlers[claim.row.record.handler]
+        self.is_async = self._definition.function.is_async
+        self._reset(is_repeat=False)
+
+    def _reset(self, *, is_repeat: bool) -> None:
+        session, row = self._session, self._claim.row
+        handler = session.app.handlers[row.record.handler]
+        self.execution = Execution(session.app, handler, row, self._is_stopping, is_dry=self._is_dry)
+        self.execution.on_suspend = self._note_suspension
+        self._scope = JobScope(self._sessions, session, self.execution, os.getpid())
+        self._is_repeat = is_repeat
         self._result: bytes | None = None
+        self._suspended_at: float | None = None
 
-    def run(self) -> list[Row]:
-        """Run a plain handler in this thread, and return the changed jobs."""
+    def _begin(self) -> Steps[Any]:
+        has_history = self._claim.has_history or self._is_repeat
+        return self.execution.begin(self._claim.payload, is_async=self.is_async, has_history=has_history)
+
+    def _will_repeat(self) -> bool:
+        return self._session.registry.replays and not self._is_repeat and not self._is_dry
+
+    def run(self) -> None:
+        """Run a plain handler in this thread."""
+        session, execution = self._session, self.execution
         try:
             with self._in_job():
-                operation = self._session.run(self._execution.begin(self._registry.declared, self._payload))
+                operation = session.run(self._begin())
                 with self._hooks():
-                    self._keep(self._function.call(operation))
+                    value = self._definition.call(operation)
+                    if self._has_more_to_check():
+                        session.run(
+                            execution.conclude(self._scope.new_turn(is_async=False), saves_notes=self._will_repeat())
+                        )
+                    self._keep(value)
         finally:
-            self._close_unstarted()
-            changed = self._session.run(self._execution.finish(self._result))
-        return changed
+            self._end_calls()
+            self.ending = session.run(execution.finish(self._result))
+        if self.ending.event == "complete" and self._will_repeat():
+            self._reset(is_repeat=True)
+            self.run()
 
-    async def run_async(self) -> list[Row]:
-        """Run an async handler in this task, and return the changed jobs."""
+    async def run_async(self) -> None:
+        """Run an async handler in this task."""
+        session, execution = self._session, self.execution
         try:
             with self._in_job():
-                operation = await self._session.run_async(self._execution.begin(self._registry.declared, self._payload))
+                operation = await session.run_async(self._begin())
                 with self._hooks():
-                    value = await self._function.call(operation)
-                    self._scope.has_returned = True
-                    await asyncio.sleep(0)  # Let cancelled calls end, and forgotten tasks reach their first call.
+                    value = await self._definition.call(operation)
+                    execution.has_returned = True
+                    await asyncio.sleep(0)  # Let cancelled calls end, and new tasks reach their first call.
+                    if self._has_more_to_check():
+                        turn = self._scope.new_turn(is_async=True)
+                        await session.run_async(execution.conclude(turn, saves_notes=self._will_repeat()))
                     self._keep(value)
         except GeneratorExit:
             raise
         except BaseException:
             await self._finish_async()
             raise
-        return await self._finish_async()
+        if (await self._finish_async()).event == "complete" and self._will_repeat():
+            self._reset(is_repeat=True)
+            await self.run_async()
 
-    async def _finish_async(self) -> list[Row]:
-        if self._scope.coroutines:
+    def _has_more_to_check(self) -> bool:
+        scope = self._scope
+        return bool(scope.has_branches or self.execution.replay.required or scope.unstarted() or self._will_repeat())
+
+    async def _finish_async(self) -> Ending:
+        if self._scope.unstarted():
             await asyncio.sleep(0)  # A coroutine that belongs to a task must not be closed before the task starts.
-            self._close_unstarted()
-        return await self._session.run_async(self._execution.finish(self._result))
+        self._end_calls()
+        ending = self.ending = await self._session.run_async(self.execution.finish(self._result))
+        if ending.event != "complete":  # The handler had no chance to cancel its tasks, and a replay starts new ones.
+            for task in self._scope.tasks:
+                call_on_loop(task.get_loop(), task.cancel)
+        return ending
+
+    def _end_calls(self) -> None:
+        """Park a job that is about to wait with an async call that it never awaited, and close such calls."""
+        endings = self.execution.endings
+        if endings and _is_durable_wait(endings[0]) and (names := self._scope.unstarted()):
+            self._fail(self._never_awaited("started to wait", names))
+        self._scope.close_unstarted()
+
+    def _never_awaited(self, moment: str, names: list[str]) -> RuntimeError:
+        calls = ", ".join(map(repr, dict.fromkeys(names)))
+        return mark_misuse(
+            RuntimeError(f"handler {self.execution.job.handler!r} {moment} without awaiting {calls}; add await")
+        )
 
     @contextlib.contextmanager
     def _in_job(self) -> Iterator[None]:
-        """Make this the current job. The worker gives each execution its own context."""
-        current_job.set(self._scope)
+        """Make this the current job, and turn the handler's exception into an ending."""
+        enter_job(self._scope)
         try:
             yield
         except BaseException as error:
             if self._is_fatal(error):
-                self._execution.interrupt(error)
+                self.execution.interrupt(error)
                 raise
             self._note(error)
         finally:
-            self._scope.has_returned, self._scope.is_leaving_hooks = True, False
+            self._scope.is_closed, self._scope.is_leaving_hooks = True, False
 
     @contextlib.contextmanager
     def _hooks(self) -> Iterator[None]:
         """Enter the `around_job` hooks. They see failures but not suspensions, and cannot suppress either."""
         fatal = None
         with contextlib.ExitStack() as stack:
-            for hook in self._registry.hooks:
-                stack.enter_context(hook(info_of(self._execution.claim)))
+            if not self._is_dry and not self._is_repeat:
+                for hook in self._session.registry.job_hooks:
+                    stack.enter_context(hook(info_of(self.execution.claim)))
             try:
                 yield
             except BaseException as error:
@@ -103,48 +175,71 @@ class Runner:
             raise fatal
 
     def _is_fatal(self, error: BaseException) -> bool:
-        if self._execution.endings:
+        if self.execution.endings:
             return isinstance(error, KeyboardInterrupt | GeneratorExit)
         return not isinstance(error, Exception | asyncio.CancelledError | Suspended)
 
     def _note(self, error: BaseException) -> bool:
         """Count an exception as the handler's failure unless the job is suspended. Return whether it counted."""
-        execution = self._execution
+        execution = self.execution
         if execution.is_stopping() and isinstance(error, asyncio.CancelledError):
-            execution.suspend("release")
+            execution.suspend(Ending(event="release"))
         if execution.endings:
             return False
-        execution.fail(error)
-        stack = [
-            f"{frame.filename}:{frame.lineno} in {frame.name}" for frame in traceback.extract_tb(error.__traceback__)
-        ]
-        self._session.handle.log.emit(
-            "warning", "handler_raised", handler=execution.job.handler, op_id=execution.job.op_id, traceback=stack[2:]
-        )
+        self._fail(error)
         return True
 
+    def _fail(self, error: BaseException) -> None:
+        execution, job = self.execution, self.execution.job
+        traceback = traceback_text(error, execution.ctx.redact)
+        execution.fail(error, traceback)
+        if not self._is_dry:
+            fields = {"handler": job.handler, "op_id": job.op_id, "error": error_text(error, execution.ctx.redact)}
+            self._session.handle.log.emit("warning", "handler_raised", **fields, traceback=traceback)
+            self._scope.is_leaving_hooks = True  # Like `around_job`, an error hook may submit a job.
+            self._session.app.on_error(error, execution.claim)
+
     def _keep(self, value: Any) -> None:
-        name = self._function.name
-        # If one branch of a `gather` raised and the handler caught that, the others are left running by design.
-        is_strict = not (self._execution.unpinned or any(row.record.pinned for row in self._execution.calls.values()))
-        forgotten = [
-            repr(callee) for callee, call in self._scope.coroutines.values() if is_strict or _is_unstarted(call)
-        ]
-        if forgotten or (is_strict and self._scope.has_late_call):
-            raise RuntimeError(
-                f"handler {name!r} returned without awaiting {', '.join(forgotten) or 'a task'}; await it"
-            )
+        if names := self._scope.unstarted():
+            raise self._never_awaited("returned", names)
+        function = self._definition.function
         try:
-            self._result, _ = self._function.codec("return").dump(value, VALUE_BYTES_MAX)
+            self._result, _ = function.codec("return").dump(value, VALUE_BYTES_MAX)
         except ValueRejectedError as error:
             problem = describe_mistake("it", value) or error
-            raise TypeError(f"the result of handler {name!r} cannot be stored: {problem}") from error
+            raise mark_misuse(
+                TypeError(f"the result of handler {function.name!r} cannot be stored: {problem}")
+            ) from error
 
-    def _close_unstarted(self) -> None:
-        for _, coroutine in self._scope.coroutines.values():
-            if _is_unstarted(coroutine):
-                coroutine.close()
+    # A suspension ends the branch that meets it. The handler may be waiting for that branch, as with `Queue.join`.
+
+    def _note_suspension(self) -> None:
+        scope = self._scope
+        if self._suspended_at is not None or not scope.has_branches:
+            return
+        self._suspended_at = self._session.ctx.monotonic()
+        if isinstance(scope.main, asyncio.Task):
+            loop = scope.main.get_loop()
+            call_on_loop(loop, loop.call_later, QUIET_SECONDS, _cancel_if_stuck, scope, scope.main)
+
+    def is_stuck(self) -> bool:
+        """Return whether the job was suspended long ago and makes no call, but the handler has still not unwound."""
+        if self._suspended_at is None or self._scope.is_closed:
+            return False
+        if self.execution.running:
+            self._suspended_at = self._session.ctx.monotonic()
+        return self._session.ctx.monotonic() > self._suspended_at + _STUCK_SECONDS
 
 
-def _is_unstarted(coroutine: Any) -> bool:
-    return inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+def _cancel_if_stuck(scope: JobScope, task: asyncio.Task[Any]) -> None:
+    if scope.is_closed:
+        return
+    if not scope.execution.running:
+        task.cancel()
+    task.get_loop().call_later(QUIET_SECONDS, _cancel_if_stuck, scope, task)
+
+
+def _is_durable_wait(ending: Ending) -> bool:
+    """Return whether a job waits by its own choice, and has no call that a limit or a pause is delaying."""
+    is_delayed = any(topic.startswith((Topic.LIMIT, Topic.RESUMPTION)) for topic in ending.topics)
+    return ending.reason in ("sleep", "event", "job") and not is_delayed

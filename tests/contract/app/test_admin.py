@@ -192,16 +192,13 @@ def test_direct_call_is_resent_from_its_stored_arguments(deploy: Any) -> None:
     assert service.record(("charge", 7)).proof == 8
 
 
-def test_job_that_is_submitted_to_a_retired_handler_is_not_found(mailer: Mailer) -> None:
+def test_submitting_to_a_retired_handler_is_refused(mailer: Mailer) -> None:
     mailer.admin.retire("fulfil", **BY)
-    job = mailer.submit("a")
+    with pytest.raises(ValueError, match="is retired"):
+        mailer.submit("a")
 
-    with pytest.raises(JobNotFoundError):
-        job.result(timeout=0)
-    mailer.app.journal.reset("orders")
     mailer.app.close()  # The next use registers the handler again.
-    with pytest.raises(JobNotFoundError):
-        job.result(timeout=0)
+    assert mailer.submit("a").info().status == "pending"
 
 
 def test_retired_handler_no_longer_blocks_compaction(mailer: Mailer) -> None:

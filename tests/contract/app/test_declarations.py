@@ -110,7 +110,8 @@ def test_unreadable_result_is_hidden_from_the_handler(app: App) -> None:
 
     app.journal.effect(CHARGE, run=lambda: "text")
     job = fulfil.submit(1, id="a")
-    assert app.recover().waiting == 1
+    assert app.recover().parked == 1
+    assert job.info().reason == "code-changed"
     assert "cannot be read" in str(job.info().error)
 
 

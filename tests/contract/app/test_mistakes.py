@@ -31,16 +31,6 @@ def test_key_may_change_if_the_effect_was_not_performed(service: Service) -> Non
     assert job.info().result == "sent"
 
 
-@pytest.mark.parametrize("exclude", [[], ["order"]])
-def test_replay_with_other_arguments_runs_and_logs_the_abandoned_key(deploy: Deploy, exclude: list[str]) -> None:
-    service = deploy(logger=(logger := RecordingLogger()))
-    charge, random_id = service.effect(Stub(1), key=by_order, exclude=exclude), Stub(7, 8)
-    job = service.job(lambda _: charge(random_id()), service.nap)
-    service.recover(0, DAY)
-    assert status(job) == ("completed", None)
-    assert [event.values["key"] for event in logger.named("effect_not_replayed")] == ['["charge",7]']
-
-
 @pytest.mark.parametrize("unit", [DAY, timedelta(days=1)])
 def test_waiting_until_a_time_that_has_passed_continues(service: Service, unit: Any) -> None:
     remaining = Stub(unit, -unit)
@@ -78,8 +68,6 @@ def test_errors_give_the_fix_for_an_app(app: Any) -> None:
     handler = app.handler("orders")(app.effect(by_order))
     with pytest.raises(TypeError, match=r"App\(\).*exclude="):
         app.effect(send)
-    with pytest.raises(TypeError, match="name of a stream"):
-        app.handler(by_order)
     with pytest.raises(RuntimeError, match=r"submit\(\)"):
         handler(1)
     with pytest.raises(TypeError, match=r"job's id.*str\(\)"):

@@ -93,8 +93,8 @@ def test_killed_workers_neither_repeat_nor_lose_an_effect(app: App, python: Star
 def test_job_that_kills_its_process_is_parked_and_the_others_finish(app: App, python: Start, tmp_path: Path) -> None:
     handler = app.handler("orders", name="fulfil")(by_order)
     jobs = [handler.submit(number, id=str(number)) for number in (1, -1, 2)]
-    exits = [python("-c", "import shop; shop.app.recover()").wait(TIMEOUT_SECONDS) for _ in range(6)]
-    assert (exits, charges(tmp_path)) == ([9] * 5 + [0], [1, 2])
+    exits = [python("-c", "import shop; shop.app.recover()").wait(TIMEOUT_SECONDS) for _ in range(7)]
+    assert (exits, charges(tmp_path)) == ([9] * 6 + [0], [1, 2])
     assert [job.info().status for job in jobs] == ["completed", "parked", "completed"]
 
 

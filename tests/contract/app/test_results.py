@@ -8,9 +8,9 @@ from unittest import mock
 import pytest
 
 from journal import App, JobCancelledError, JobNotFoundError, JournalClosedError
+from journal._core.jobs.options import POLL_SECONDS
 from journal.admin import Admin
 from journal.app import handlers as jobs
-from journal.app.waiters import POLL_SECONDS
 from tests.support.apps import Service, by_order
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -53,7 +53,7 @@ async def start_waiting(app: App, job: Any, count: int) -> list[asyncio.Task[Any
 
 
 def test_waiters_share_one_poll(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "find_job", find_job := mock.Mock(wraps=vars(jobs)["find_job"]))
+    monkeypatch.setattr(jobs, "find_jobs", find_job := mock.Mock(wraps=jobs.find_jobs))
     handler = app.handler("orders", name="fulfil")(by_order)
     idle, cancelled = (handler.submit(1, id=name) for name in "ab")
 

@@ -18,7 +18,7 @@ from journal._core.maintenance import resolution
 from journal._store import OwnerStatus, Row
 from tests.support.apps import CHARGE, DAY, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub, unused
-from tests.support.threads import TIMEOUT_SECONDS
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 
 def fail_commits(patch: pytest.MonkeyPatch, service: Service, count: int) -> None:
@@ -52,13 +52,15 @@ def test_storage_error_counts_against_nothing(service: Service, monkeypatch: pyt
     assert (service.recover(DAY).completed, send.count) == (1, 1)
 
 
-def test_worker_recovers_a_claim_that_it_could_not_release(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_worker_repeats_the_commit_that_ends_an_execution(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail_three_commits(_: object) -> str:
         fail_commits(monkeypatch, service, 3)
         return "ch_1"
 
     job = service.job(service.effect(fail_three_commits, Stub("ch_1")))
     with service.app.worker():
+        wait_until(lambda: status(job) == ("waiting", "storage-error"))
+        service.clock.advance(DAY)
         assert job.result(TIMEOUT_SECONDS) == "ch_1"
 
 
@@ -122,8 +124,10 @@ def test_listing_reports_a_corrupt_row(app: App, monkeypatch: pytest.MonkeyPatch
 def test_live_workers_are_listed(app: App) -> None:
     app.handler("orders")(by_order)
     with app.worker():
-        assert [(row.pid, row.handlers) for row in read_workers(app.journal._store)] == [(os.getpid(), ("by_order",))]
-    assert read_workers(app.journal._store) == []
+        assert [(row.pid, row.handlers) for row in read_workers(app.journal._store).values()] == [
+            (os.getpid(), ("by_order",))
+        ]
+    assert read_workers(app.journal._store) == {}
 
 
 def test_handler_that_was_never_saved_has_no_jobs(deploy: Deploy) -> None:

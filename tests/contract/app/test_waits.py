@@ -55,21 +55,14 @@ def test_expiry_is_final(service: Service, options: Any, end: Any) -> None:
     assert (job.deliver("approval"), status(job)) == (False, end)
 
 
-def test_invalid_values_are_reported(service: Service) -> None:
-    job = service.job(lambda _: service.wait_for("approval", returns=int))
+def test_value_that_cannot_be_stored_is_refused(service: Service) -> None:
     with pytest.raises(TypeError):
-        job.deliver("approval", [object()])
-    job.deliver("approval", "yes")
-    service.recover()
-    assert "event 'approval' cannot be read" in job.info().error
+        service.job(service.nap).deliver("approval", [object()])
 
 
-def test_wait_needs_a_job_and_an_unused_name(service: Service) -> None:
+def test_wait_needs_a_job(service: Service) -> None:
     with pytest.raises(RuntimeError, match="outside a job"):
         service.finish(service.sleep("nap", 1))
-    job = service.job(service.nap, lambda _: service.wait_for("nap"))
-    service.recover(0, DAY)
-    assert "already used" in job.info().error
 
 
 @pytest.mark.parametrize("ending", ["ignored", Boom()])

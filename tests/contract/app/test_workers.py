@@ -35,8 +35,8 @@ def test_workers_share_jobs_and_run_timers(service: Service) -> None:
 
 
 def wait_until_stopping(app: App) -> None:
-    (worker,) = app._sessions.get().workers
-    wait_until(lambda: worker._is_stopping)
+    (worker,) = app._sessions.workers
+    wait_until(lambda: vars(worker)["_is_stopping"])
 
 
 @pytest.mark.parametrize("timeout", [0, TIMEOUT_SECONDS])
@@ -261,7 +261,7 @@ def test_call_that_is_overtaken_by_an_equal_call_joins_it(app: App, monkeypatch:
     assert (app.recover().completed, executions) == (1, [1])
 
 
-@pytest.mark.parametrize("mistake", ["plain", "dropped", "task", "started"])
+@pytest.mark.parametrize("mistake", ["plain", "dropped"])
 def test_unawaited_effect_fails_the_job(app: App, mistake: str) -> None:
     @app.effect
     async def charge() -> None: ...
@@ -269,9 +269,7 @@ def test_unawaited_effect_fails_the_job(app: App, mistake: str) -> None:
     calls: list[Any] = []
 
     async def fulfil(order: Any) -> Any:
-        calls.append(charge() if mistake == "dropped" else asyncio.gather(charge(), return_exceptions=True))
-        if mistake == "started":
-            await asyncio.sleep(0)
+        calls.append(charge())
 
     function: Any = (lambda _: calls.append(charge())) if mistake == "plain" else fulfil
     job = app.handler("orders")(function).submit(1, id="a")

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from journal._core import recover as recovery
 from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
-from journal._core.jobs import changes as jobs, execution, queue as scheduling
-from journal._core.jobs.execution import Caller, Execution
+from journal._core.jobs import changes as jobs, history, reading, topics
+from journal._core.jobs.execution import Execution
 from journal._core.requests import Acquire, Run
-from journal._records import VIA_RECONCILE, VIA_RUN, JobRecord, Via
+from journal._records import VIA_RECONCILE, VIA_RUN, Via
 from recovery import Verdict
 from recovery.walker import Walker
 
@@ -79,29 +79,19 @@ EFFECT_BUGS: Final = {
 }
 
 
-def _wait_although_delivered(real: Any, claim: Any, event: str, at: int, fields: dict[str, Any]) -> Any:
-    return real(claim, event, at, fields | {"wait": "other"} if fields.get("reason") == "event" else fields)
-
-
-def _clean_up_only_queue(real: Any, *arguments: Any) -> Any:
-    return [write for write in real(*arguments) if isinstance(write.records[0], JobRecord)]
-
-
 JOB_BUGS: Final = {
-    "intent ignores the claim": Bug(
-        Execution, "commit", lambda _, *call: Caller.commit(*call), "claim|finished job", {"cancel-races": 0.5}
-    ),
+    "intent ignores the claim": Bug(Execution, "guards", lambda *_: {}, "claim|finished job", {"cancel-races": 0.5}),
     "suspension can be caught": Bug(Execution, "check", _do_nothing, "after its suspension"),
-    "delivery does not wake the job": Bug(jobs, "end_execution", _wait_although_delivered, "stranded|idle"),
+    "delivery does not wake the job": Bug(topics, "has_changed", lambda *_: False, "stranded|idle"),
     "cancelled intent stays open": Bug(
-        jobs, "_clean_up", _clean_up_only_queue, "not reconciled", {"reply-lost": 0.8, "cancel-races": 0.5}
+        jobs, "_open_effects", _do_nothing, "not reconciled", {"reply-lost": 0.8, "cancel-races": 0.5}
     ),
     "changed code is not detected": Bug(
-        execution,
-        "declaration",
-        lambda real, *_: real("step", "step", False),
-        "duplicate|replay",
+        history.History,
+        "requirements",
+        _do_nothing,
+        "duplicate|replay|stranded",
         {"application-raises": 0.6},
     ),
-    "live claim is taken": Bug(scheduling, "is_alive", lambda *_, **__: False, "live worker"),
+    "live claim is taken": Bug(reading, "is_alive", lambda *_, **__: False, "live worker"),
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
-import os
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from functools import partial
@@ -21,10 +21,10 @@ from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool
 from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass
-from journal.app import decorators, session
+from journal.app import scope, session, waiters
 from journal.app.worker import dispatcher as worker
 from recovery.window import Window
-from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, Thread, Wakeup, pause
+from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, RLock, Thread, Wakeup, pause
 
 if TYPE_CHECKING:
     from tests.faults.simulation.simulation import Simulation
@@ -211,21 +211,21 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
     def new_thread(target: Callable[..., Any], args: Any, **_: Any) -> Any:
         return SimpleNamespace(start=lambda: Thread(sim, partial(target, *args)))
 
-    threading = SimpleNamespace(get_ident=getcurrent, Thread=new_thread, Event=Event, Lock=Lock, RLock=Lock)
+    threading = SimpleNamespace(get_ident=getcurrent, Thread=new_thread, Event=Event, Lock=Lock, RLock=RLock)
     vars(newest_process)["location"] = Process.location
     with pytest.MonkeyPatch.context() as patch:
         for name in ("MemoryStore", "GroupCommit", "ThreadPool"):
             patch.setattr(handle, name, newest_process)
         for module in (handle, sync_driver):
             patch.setattr(module, "Wakeup", Wakeup)
-        for module in (driver, singleflight, sync_driver, session, worker):
+        for module in (driver, singleflight, sync_driver, scope, session, waiters, worker):
             patch.setattr(module, "threading", threading)
-        for module in (decorators, worker):
-            patch.setattr(module, "random", sim.random)
+        patch.setattr(session, "random", sim.random)
         patch.setattr(worker, "Wakeup", PollingWakeup)
-        patch.setattr(worker, "time", SimpleNamespace(monotonic=lambda: sim.steps / 200))  # A sweep every 100 steps.
-        patch.setattr(worker, "os", SimpleNamespace(getpid=os.getpid, urandom=sim.random.randbytes))
-        patch.setattr(worker.Worker, "__hash__", lambda self: int.from_bytes(self._row_key))  # Workers are in a set.
+        for module in (handle, worker):  # A sweep every 100 steps.
+            patch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": lambda: sim.steps / 200}))
+        patch.setattr(worker, "secrets", SimpleNamespace(randbits=sim.random.getrandbits))
+        patch.setattr(worker.Dispatcher, "__hash__", lambda self: self.id)  # Workers are in a set.
         patch.setattr(session.Session, "background_loop", lambda _: sim.loop)
         patch.setattr(recover, "_PROGRESS_SECONDS", 0)
         patch.setattr(driver.Driver, "acquire", acquire)

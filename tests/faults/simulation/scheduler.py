@@ -186,6 +186,21 @@ class Lock:
         self._is_held = False
 
 
+class RLock:
+    """Replaces `threading.RLock`."""
+
+    _holder: object = None
+    _depth = 0
+
+    def __enter__(self) -> None:
+        while self._depth and self._holder is not getcurrent():
+            pause(4)
+        self._holder, self._depth = getcurrent(), self._depth + 1
+
+    def __exit__(self, *_: object) -> None:
+        self._depth -= 1
+
+
 class Loop(asyncio.SelectorEventLoop):
     """An event loop that runs one iteration per step. Its timers never expire."""
 

@@ -5,7 +5,6 @@ from typing import Final
 import pytest
 
 from journal._core.effects import ledger
-from journal._core.jobs import execution
 from tests.faults.simulation.bugs import EFFECT_BUGS, JOB_BUGS, Bug
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
@@ -31,9 +30,8 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
 def test_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Simulation], bug: Bug) -> None:
     real = getattr(bug.target, bug.attribute)
     monkeypatch.setattr(bug.target, bug.attribute, lambda *args, **kwargs: bug.wrapper(real, *args, **kwargs))
-    # These checks would catch some bugs before the audit.
+    # This check would catch some bugs before the audit.
     monkeypatch.setattr(ledger, "check_transition", lambda *_: None)
-    monkeypatch.setattr(execution.Execution, "unreplayed_keys", lambda *_: [])
 
     with pytest.raises(ViolationError, match=rf"^.*({bug.violation})(?s:.*) --seed \d+$"):
         for seed in range(10 * SEEDS):

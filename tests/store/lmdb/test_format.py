@@ -12,7 +12,7 @@ import journal
 from journal import (
     UnsupportedFormatError,
 )
-from journal._records import CONTENT_FIELDS, LogRecord, OperationRecord, PrunedRecord, is_erased
+from journal._records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import LINK, decode_records, log_key
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
@@ -123,4 +123,4 @@ def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:
         bytes.fromhex(value) for rows in files for key, value in rows.items() if key > log_key(0).hex()
     )
     assert set(map(type, records)) == set(get_args(LogRecord))
-    assert set(map(type, filter(is_erased, records))) == {OperationRecord, *CONTENT_FIELDS}
+    assert set(map(type, filter(is_erased, records))) == {OperationRecord, LabelRecord, *CONTENT_FIELDS}

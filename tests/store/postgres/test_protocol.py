@@ -84,7 +84,7 @@ def test_round_trips_of_a_job(postgres_url: str, network: Network) -> None:
         job = mailer.run("a", "mail:bob")
 
         assert network.round_trips(lambda: mailer.submit("b")) == 1
-        assert network.round_trips(job.result) == 4  # the handler, the epoch, the operation and the job
+        assert network.round_trips(job.result) == 2  # the operation and the job
 
 
 def test_only_one_waiter_polls(open_journal: Open, network: Network) -> None:

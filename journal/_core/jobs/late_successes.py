@@ -1,0 +1,90 @@
+"""Successes that their owner reported after another process had ended the attempt, as after a network partition.
+
+Such a `LATE` event changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
+it. If an at-most-once effect has run again meanwhile, the event marks a *known duplicate* until an operator
+acknowledges it. An event that was dealt with is superseded by a copy whose `via` is not `RUN`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from journal import _records as records, _store as store
+from journal._core.effects import ledger
+from journal._core.jobs import changes, reading
+from journal._core.jobs.states import combine, supersede
+from journal._core.requests import Context, Read, Steps
+from journal._records import EffectEntry, Via
+from journal._store import LATE_SUCCESSES, Decision, Reader, Row, SpaceClass, Write
+
+REASON: Final = "its owner reported the success late"
+
+
+def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
+    """Read the late successes that have not been dealt with: those of one effect, or all."""
+    prefix = LATE_SUCCESSES if encoded_key is None else LATE_SUCCESSES + store.digest(encoded_key)
+    return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
+
+
+def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
+    """Return whether an at-most-once effect may have run again since the attempt whose success arrived late."""
+    if late.guarantee is not records.AT_MOST_ONCE or state is None or state.record.phase is records.CLEARED:
+        return False
+    entry = state.record
+    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (late.owner, late.attempts, late.first_at)
+    return not is_same_attempt and ledger.may_have_happened(entry)
+
+
+def read_duplicates(reader: Reader) -> Iterator[Row[EffectEntry]]:
+    """Yield the late success of each known duplicate that no operator has acknowledged."""
+    pending = read_pending(reader)
+    states = reading.read_effects(reader, [row.record.key for row in pending])
+    return (row for row, state in zip(pending, states, strict=True) if is_duplicate(row.record, state))
+
+
+def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
+    """Return the write that marks a late success as dealt with. The copy keeps the time of the original."""
+    return supersede(late, late.record.at, via=via, **fields)
+
+
+def apply_all(ctx: Context) -> Steps[bool]:
+    """Apply every late success that can be applied, and return whether there was one."""
+    return (yield from _apply_each(ctx, (yield Read(read_pending))))
+
+
+def apply_for_key(ctx: Context, encoded_key: bytes) -> Steps[bool]:
+    """Act like `apply_all` for one effect."""
+    return (yield from _apply_each(ctx, (yield Read(partial(read_pending, encoded_key=encoded_key)))))
+
+
+def _apply_each(ctx: Context, pending: list[Row[EffectEntry]]) -> Steps[bool]:
+    has_applied = False
+    for late in pending:
+        decide = partial(_decide, late, ctx.now())
+        if (yield Read(partial(decide, cache={}))).records:
+            has_applied |= isinstance((yield Decision(decide)), store.Receipt)
+    return has_applied
+
+
+def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object, object]) -> Write:
+    key = late.record.key
+    state = ledger.read_effect(reader, key)
+    is_app_effect = next(reading.read_callers(reader, "effect", key), None) is not None
+    if not is_app_effect or is_duplicate(late.record, state):
+        return Write()
+    marked = mark(late, records.VIA_RECONCILE)
+    if state is None or not _may_accept(late.record, state.record):
+        return marked
+    entry = ledger.follow(state, records.ACCEPTED, at, records.VIA_RESOLVE, proof=late.record.proof, reason=REASON)
+    write = combine([ledger.advance(state, [entry], SpaceClass.OUTCOME), marked])
+    return changes.waking_jobs(write, entry).decide(reader, cache)
+
+
+def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
+    if late.proof is None or entry.first_at != late.first_at:  # The result was rejected, or the key was cleared.
+        return False
+    if entry.phase is records.UNCERTAIN:
+        return entry.via is not records.VIA_RESOLVE
+    return entry.phase in (records.FAILED, records.RELEASED)

@@ -1,0 +1,78 @@
+"""Delivering values to a job. `waits` takes them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal import _job_keys as keys
+from journal._codec.keys import check_name
+from journal._codec.payloads import ValueRejectedError, decode_json
+from journal._core.jobs import reading
+from journal._core.jobs.states import combine, notify, supersede
+from journal._core.jobs.topics import event_topic
+from journal._core.requests import Context, Steps
+from journal._limits import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
+from journal._records import FINISHED, EventRecord, JobRecord, OutboxRow
+from journal._store import Decision, Reader, Row, Write
+
+
+def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> EventRecord:
+    """Check the arguments of `Job.deliver`, and return their record. It has no job yet."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    if event_id is not None:
+        event_id = check_name(event_id, "op_id", OP_ID_BYTES_MAX)
+    try:
+        data, _ = ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
+    except ValueRejectedError as error:
+        raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
+    return EventRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
+
+
+def deliver(ctx: Context, find: reading.Find, event: EventRecord) -> Steps[bool]:
+    """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
+    receipt = yield Decision(lambda reader, _: delivery(reader, find(reader), event))
+    stored = receipt.write.answer
+    if not stored or not event.value:
+        return False
+    return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
+
+
+def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:
+    """Return the write that delivers a value. Its `answer` is the value that the job has under that name and ID."""
+    job = row.record
+    key = keys.key_of(job)
+    (earlier,) = reader.get([keys.event_key(key, event.name, event.id)])
+    is_replaceable = earlier is not None and earlier.record.error is not None and event.id is None
+    if earlier is not None and not is_replaceable:
+        return Write(answer=earlier.record.value)
+    if job.status in FINISHED:
+        return Write()
+    fields = {"job": key, "value": event.value, "actor": event.actor, "note": event.note, "error": None}
+    unstored = Row(b"", 0, EventRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))
+    writes = [supersede(earlier or unstored, event.at, **fields)]
+    if event_topic(event.name) in keys.topics_of(job):
+        writes.append(notify(row, event.at))
+    write = combine(writes)
+    write.answer = event.value
+    return write
+
+
+def outbox_entry(name: reading.JobName, event: EventRecord) -> OutboxRow:
+    """Return the entry with which `Job.deliver` enqueues a value."""
+    return OutboxRow(
+        stream=name.stream or "",
+        op_id=name.op_id,
+        actor="",
+        at=event.at,
+        payload=event.value or b"",
+        handler=name.handler,
+        event=event.name,
+        event_id=event.id,
+    )
+
+
+def deliver_entry(reader: Reader, entry: OutboxRow, at: int) -> Write:
+    """Return the write that delivers the value of an outbox entry. Raise `JobNotFoundError` if it has no job."""
+    row = reading.find_job(reader, reading.JobName(entry.handler, entry.op_id, stream=entry.stream))
+    event = EventRecord(job=b"", name=entry.event or "", at=at, value=entry.payload, id=entry.event_id)
+    return delivery(reader, row, event)

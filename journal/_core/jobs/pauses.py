@@ -1,0 +1,56 @@
+"""Pausing and resuming handlers and effects. Every claim and every intent of an app conflicts while there is a pause."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.reading import find_handler
+from journal._core.requests import Context, Steps
+from journal._records import PauseRecord
+from journal._store import Decision, Reader, Row, SpaceClass, Write
+
+
+def set_paused(ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: str, note: str) -> Steps[bool]:
+    """Pause or resume a handler or an effect, and return whether that changed anything. See `Admin.pause`."""
+    if kind not in ("handler", "effect"):
+        raise ValueError(f"kind must be 'handler' or 'effect', not {kind!r}")
+    record = PauseRecord(kind, name, ctx.now(), state="paused" if is_paused else "active", actor=actor, note=note)
+
+    def decide(reader: Reader, _: object) -> Write:
+        _check_saved(reader, kind, name)
+        (row,) = reader.get([keys.pause_key(kind, name)])
+        if (row is not None) == is_paused:
+            return Write()
+        return replace_pause(row, record)
+
+    receipt = yield Decision(decide)
+    return bool(receipt.write.records)
+
+
+def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) -> None:
+    if kind == "handler":
+        find_handler(reader, name)
+        return
+    names = read_effect_names(reader)
+    if name not in names:
+        raise ValueError(f"unknown effect {name!r}; the journal has: {', '.join(names) or 'none'}")
+
+
+def replace_pause(row: Row[PauseRecord] | None, record: PauseRecord) -> Write:
+    """Return the write that puts `record` in the place of the current pause, `row`. It works on a full journal."""
+    if row is None:
+        return Write(records=[record], space_class=SpaceClass.CLEANUP)
+    successor = PauseRecord(record.kind, record.name, record.at, row.position, record.state, record.actor, record.note)
+    deleted = [(key, None) for key in store.index_keys(row.record)]
+    return Write(records=[successor], rows=deleted, space_class=SpaceClass.CLEANUP)
+
+
+def read_pauses(reader: Reader) -> list[PauseRecord]:
+    """Read the handlers and effects that are paused or retired."""
+    return [row.record for row in store.checked(store.scan_all(reader, keys.PAUSES))]
+
+
+def read_effect_names(reader: Reader) -> list[str]:
+    """Read the names of the effects that apps have declared."""
+    return [row.key[1:].decode() for row in store.scan_all(reader, store.EFFECT_NAMES) if row.problem is None]

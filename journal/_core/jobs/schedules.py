@@ -1,0 +1,204 @@
+"""Schedules. A *tick* is an ordinary operation whose ID is its time, so any number of workers create one job for it."""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Collection, Iterator
+from datetime import UTC, datetime
+from functools import partial
+from itertools import islice, takewhile
+from typing import Any, Final
+
+from cronsim import CronSim
+from msgspec.structs import replace
+
+from journal import _job_keys as keys
+from journal._core.jobs import reading
+from journal._core.jobs.options import HandlerSpec, ScheduleSpec
+from journal._core.jobs.states import combine, supersede
+from journal._core.log import append
+from journal._core.log.hooks import Hooks
+from journal._core.log.streams import read_epoch
+from journal._core.requests import Context, Log, Read, Steps
+from journal._records import OperationRecord, ScheduleRecord
+from journal._store import PAGE_RECORDS, TIME_MAX, Conflict, Decision, Reader, Receipt, Row, Write, identity_key
+
+_SECOND: Final = 1_000_000_000
+_LOOKBACK_TICKS_MAX: Final = 10_000
+"""After a long outage, this many missed ticks are counted. The latest is then found without visiting the others."""
+
+
+class _ChangedError(Exception):
+    """Another worker has moved the schedule, or it was paused."""
+
+
+def ticks_after(spec: ScheduleSpec, after: int) -> Iterator[int]:
+    """Yield the ticks later than a time, in increasing order. Times are nanoseconds since the epoch."""
+    if isinstance(spec.when, int):
+        interval = spec.when * _SECOND
+        yield from range((after // interval + 1) * interval, TIME_MAX, interval)
+        return
+    for local in CronSim(spec.when, datetime.fromtimestamp(after // _SECOND, spec.zone)):
+        tick = int(local.timestamp()) * _SECOND
+        if tick > after:  # In the second pass of a repeated hour, a fixed time maps to the first pass.
+            after = tick
+            yield tick
+
+
+def _due_ticks(spec: ScheduleSpec, after: int, now: int) -> Iterator[int]:
+    return takewhile(lambda tick: tick <= now, ticks_after(spec, after))
+
+
+def _latest_tick(spec: ScheduleSpec, after: int, now: int) -> tuple[int, int]:
+    """Return the last due tick, and a lower bound on the number of those before it. There must be one."""
+    if isinstance(spec.when, int):
+        interval = spec.when * _SECOND
+        return now // interval * interval, now // interval - after // interval - 1
+    ticks = list(islice(_due_ticks(spec, after, now), _LOOKBACK_TICKS_MAX))
+    latest, span = ticks[-1], 60 * _SECOND
+    while len(ticks) == _LOOKBACK_TICKS_MAX and now - span > latest:
+        if recent := deque(_due_ticks(spec, now - span, now), maxlen=1):
+            return recent[0], len(ticks)
+        span *= 2
+    return max([latest, *_due_ticks(spec, latest, now)]), len(ticks) - 1
+
+
+def tick_id(tick: int) -> str:
+    """Return the ID of a tick's job, such as `2027-01-01T05:00:00Z`."""
+    return f"{_moment(tick):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _moment(tick: int) -> datetime:
+    return datetime.fromtimestamp(tick // _SECOND, UTC)
+
+
+def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str, int]]:
+    """Save the schedules that are new or have changed. Return the time after which each has ticks, by name."""
+    specs = {handler.name: handler.schedule for handler in handlers if handler.schedule}
+    if not specs:
+        return {}
+    decide = partial(_registration, specs, ctx.now())
+    write = yield Read(partial(decide, _=None))
+    if write.records:
+        write = (yield Decision(decide)).write
+    starts: dict[str, int] = write.answer
+    return starts
+
+
+def _registration(specs: dict[str, ScheduleSpec], now: int, reader: Reader, _: object) -> Write:
+    rows = reading.get_all(reader, [keys.SCHEDULES + name.encode() for name in specs])
+    writes, starts = [], {}
+    for (name, spec), row in zip(specs.items(), rows.values(), strict=True):
+        if row is not None and (row.record.when, row.record.timezone) == (spec.when, spec.timezone):
+            starts[name] = row.record.since
+        else:
+            starts[name] = now
+            row = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, now, now))  # noqa: PLW2901 - default
+            writes.append(supersede(row, now, when=spec.when, timezone=spec.timezone, since=now))
+    return replace(combine(writes), answer=starts)
+
+
+class Ticker:
+    """Creates the ticks of one worker's schedules. It reads nothing until a tick is due.
+
+    `starts` has the result of `register`. Each worker follows its own `when`, and all share the time of the last tick.
+    """
+
+    def __init__(self, ctx: Context, hooks: Hooks, handlers: Collection[HandlerSpec], starts: dict[str, int]) -> None:
+        self._ctx = ctx
+        self._hooks = hooks
+        self._starts = starts
+        self._schedules = {handler.name: (handler, handler.schedule) for handler in handlers if handler.schedule}
+        self._upcoming = [(0, name) for name in self._schedules]
+        self._held: set[str] = set()
+
+    def next_at(self) -> int:
+        """Return the time of the next tick, apart from those that are held back."""
+        return self._upcoming[0][0] if self._upcoming else TIME_MAX
+
+    def retry_held(self) -> None:
+        """Check the schedules again that were paused, had an unfinished job or met an error."""
+        for name in self._held:
+            heapq.heappush(self._upcoming, (0, name))
+        self._held.clear()
+
+    def add_due(self) -> Steps[list[str]]:
+        """Add the ticks that are due for some schedules, and return the streams of those that got one."""
+        now = self._ctx.now()
+        names: list[str] = []
+        streams: list[str] = []
+        while self.next_at() <= now and len(names) < PAGE_RECORDS:
+            names.append(heapq.heappop(self._upcoming)[1])
+        if not names:
+            return []
+        self._held.update(names)
+        rows = yield Read(lambda reader: reader.get([keys.SCHEDULES + name.encode() for name in names]))
+        for name, row in zip(names, rows, strict=True):
+            handler, spec = self._schedules[name]
+            # A failover may have lost the record.
+            current = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, self._starts[name], now))
+            after = max(self._starts[name], current.record.last_tick)
+            next_at = next(ticks_after(spec, after), TIME_MAX)
+            if next_at <= now:
+                if (yield Read(partial(_is_held_back, handler=handler, spec=spec))):
+                    continue
+                yield from self._add(handler, spec, current, after, now)
+                streams.append(handler.stream)
+            self._held.discard(name)
+            heapq.heappush(self._upcoming, (next_at, name))
+        return streams
+
+    def _add(
+        self, handler: HandlerSpec, spec: ScheduleSpec, row: Row[ScheduleRecord], after: int, now: int
+    ) -> Steps[None]:
+        skipped = 0
+        if spec.missed == "latest":
+            latest, skipped = _latest_tick(spec, after, now)
+            ticks = [latest]
+        else:
+            ticks = list(islice(_due_ticks(spec, after, now), PAGE_RECORDS if spec.overlap else 1))
+        moved = supersede(row, now, last_tick=ticks[-1])
+        moved.guards[keys.pause_key("handler", handler.name)] = 0
+
+        def commit(request: Write | Decision, _: list[OperationRecord]) -> Steps[Any]:
+            result = yield append.extended(request, moved)
+            if not isinstance(result, Conflict):
+                return result
+            schedule, pause = result.rows[-2:]
+            if pause or (schedule.position if schedule else 0) != row.position or any(result.rows[1:-2]):
+                raise _ChangedError
+            return Conflict(result.rows[:-2])  # The stream has a new epoch.
+
+        new = yield Read(partial(_without_operation, stream=handler.stream, ticks=ticks))
+        _, drafts = append.encode_operations(handler.schema, handler.stream, [(tick_id(t), _moment(t)) for t in new])
+        try:
+            if drafts:
+                operations = append.Encoded(drafts, commit)
+                yield from append.append(self._ctx, self._hooks, handler.stream, operations, "", None, handler.schema)
+            elif not isinstance((yield moved), Receipt):
+                return
+        except _ChangedError:
+            return
+        if skipped:
+            yield Log(
+                "warning", "ticks_skipped", {"handler": handler.name, "count": skipped, "op_id": tick_id(ticks[0])}
+            )
+
+
+def _is_held_back(reader: Reader, handler: HandlerSpec, spec: ScheduleSpec) -> bool:
+    if reader.get([keys.pause_key("handler", handler.name)])[0]:
+        return True
+    if spec.overlap:
+        return False
+    if next(reading.unrecorded_jobs(reader, handler.name, handler.stream, 1), None):
+        return True
+    # The second pass finds a job whose status changed during the first.
+    prefixes = [keys.status_prefix(status, handler.name) for status in ("pending", "running", "waiting") * 2]
+    return any(reading.first_rows(reader, prefix, 1) for prefix in prefixes)
+
+
+def _without_operation(reader: Reader, stream: str, ticks: list[int]) -> list[int]:
+    epoch = read_epoch(reader, stream).number
+    rows = reader.get([identity_key(stream, epoch, tick_id(tick)) for tick in ticks])
+    return [tick for tick, row in zip(ticks, rows, strict=True) if row is None]

@@ -1,0 +1,206 @@
+"""Submitting operations for a handler, with a delay, labels or a parent."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from journal import _job_keys as keys, _store as store
+from journal._codec.keys import encode_key
+from journal._core.jobs import intake, reading
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.options import HandlerSpec
+from journal._core.jobs.recording import Update
+from journal._core.jobs.replay import Turn, call_id
+from journal._core.jobs.states import combine
+from journal._core.log import append
+from journal._core.log.hooks import Hooks
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import read_epoch
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import to_deadline
+from journal._records import CallRecord, LabelRecord, Labels, OperationRecord, OutboxRow, SubmissionRecord
+from journal._store import Conflict, Decision, Reader, Receipt, Write
+
+Item = tuple[str, Any]
+"""A valid ID and its operation."""
+
+
+class Submitter(msgspec.Struct, frozen=True):
+    """Appends operations for one handler. `schema` encodes them."""
+
+    ctx: Context
+    hooks: Hooks
+    handler: HandlerSpec
+    schema: Schema
+
+    def submit(
+        self,
+        items: Sequence[Item],
+        delay: Any,
+        parent: Execution | None = None,
+        calls: dict[str, CallRecord] | None = None,
+    ) -> Steps[list[int]]:
+        """Append operations atomically, and return the epoch of each. See `Handler.submit_all`.
+
+        If the `parent` job submits them, `calls` has the `CallRecord` for each ID, to commit with its operation.
+        """
+        not_before = self._end_of(delay)
+        op_ids, drafts = append.encode_operations(self.schema, self.handler.stream, items)
+        labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
+        commit = _Commit(self.handler, not_before, labels, parent, calls)
+        stream = self.handler.stream
+        results = yield from append.append(
+            self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
+        )
+        epochs = {result.op_id: result.epoch for result in results}
+        return [epochs[op_id] for op_id in op_ids]
+
+    def outbox_entries(self, items: Sequence[Item], delay: Any) -> Steps[list[OutboxRow]]:
+        """Return the entries with which `Handler.submit_all` enqueues operations."""
+        not_before = self._end_of(delay)
+        _, drafts = append.encode_operations(self.schema, self.handler.stream, items)
+        (retired,) = yield Read(lambda reader: reader.get([keys.RETIRED + self.handler.name.encode()]), basis=set())
+        if retired:
+            raise _retired(self.handler)
+        return [
+            OutboxRow(
+                stream=self.handler.stream,
+                op_id=op_id,
+                actor="",
+                at=self.ctx.now(),
+                payload=payload,
+                not_before=not_before,
+                handler=self.handler.name,
+                labels=self._labels(payload),
+            )
+            for op_id, (payload, _) in drafts.items()
+        ]
+
+    def _end_of(self, delay: Any) -> int:
+        now = self.ctx.now()
+        end = 0 if delay is None else to_deadline(delay, "delay", now)
+        return end if end > now else 0
+
+    def _labels(self, payload: bytes) -> Labels:
+        """Return a job's labels. If the function fails, a worker calls it again and parks the job."""
+        if self.handler.labels is not None:
+            with contextlib.suppress(Exception):
+                return intake.labels_of(self.handler, self.handler.schema.decode(payload))
+        return ()
+
+    def submit_children(self, execution: Execution, turn: Turn, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
+        """Act like `submit` in a job. A replay writes and compares nothing."""
+        calls, replayed = yield from self.keep_to_path(execution, turn, items)
+        new = [item for item in items if item[0] not in replayed]
+        if new:
+            execution.stop_if_dry()
+            epochs = yield from self.submit(new, delay, execution, calls)
+            by_id = {op_id: epoch for (op_id, _), epoch in zip(new, epochs, strict=True)}
+            existing = [
+                Update(calls[op_id], {"answer": (epoch,)})
+                for op_id, epoch in by_id.items()
+                if not _epoch_of(execution, calls[op_id])
+            ]
+            if existing:
+                yield from execution.record_all(existing)
+        return [_epoch_of(execution, calls[op_id]) for op_id, _ in items]
+
+    def before_enqueue(self, execution: Execution, turn: Turn, items: Sequence[Item]) -> Steps[None]:
+        """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""
+        calls, _ = yield from self.keep_to_path(execution, turn, items)
+        execution.stop_if_dry()
+        unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
+        if unrecorded:
+            yield from execution.record_all(unrecorded)
+        else:
+            yield from execution.confirm_claim()
+
+    def keep_to_path(
+        self, execution: Execution, turn: Turn, items: Sequence[Item]
+    ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
+        """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
+        stream = self.handler.stream
+        calls = {op_id: execution.new_call(turn, "submit", encode_key((stream, op_id)), stream) for op_id, _ in items}
+        replayed = set()
+        for op_id, call in calls.items():
+            if execution.replay.reach(call_id(call)) and _epoch_of(execution, call):
+                replayed.add(op_id)
+        unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
+        if unknown and (execution.replay.required or execution.replay.skippable):
+            for op_id in (yield Read(partial(_without_operation, stream=stream, op_ids=unknown)))[:1]:
+                yield from execution.check_path(turn, f"submit {op_id!r} to {stream!r}")
+        for call in list(calls.values())[-1:]:
+            yield from execution.take_turn(turn, call)
+        if len(replayed) < len(calls):
+            execution.replay.give_way(turn)
+        return calls, replayed
+
+
+def _epoch_of(execution: Execution, call: CallRecord) -> int:
+    """Return the epoch in which a job has submitted an operation, or 0 if it has not."""
+    known = execution.history.record_of(call)
+    return known.answer[0] if known and known.answer else 0
+
+
+def _without_operation(reader: Reader, stream: str, op_ids: list[str]) -> list[str]:
+    epoch = read_epoch(reader, stream).number
+    wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
+    found = reading.get_all(reader, wanted.values())
+    return [op_id for op_id, key in wanted.items() if found[key] is None]
+
+
+def _retired(handler: HandlerSpec) -> ValueError:
+    return ValueError(f"handler {handler.name!r} is retired, so nothing would run the job; submit to another handler")
+
+
+class _Commit(msgspec.Struct, frozen=True):
+    """Adds the records of a submission to the commit of its operations."""
+
+    handler: HandlerSpec
+    not_before: int
+    labels: dict[str, Labels]
+    parent: Execution | None
+    calls: dict[str, CallRecord] | None
+
+    def commit(self, request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
+        retired_key = keys.RETIRED + self.handler.name.encode()
+        records = [record for number, operation in enumerate(operations) for record in self._records(operation, number)]
+        writes = [Write({retired_key: 0}, records)]
+        own = Write()
+        if self.parent is not None and self.calls is not None:
+            updates = [Update(self.calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
+            own = self.parent.build(updates)
+            writes += [own, Write(self.parent.guards())]
+        extra = combine(writes)
+        result = yield append.extended(request, extra)
+        if isinstance(result, Receipt):
+            if self.parent is not None:
+                self.parent.committed(own, result.position + len(operations) + len(records))
+            return result
+        current = dict(zip(extra.guards, result.rows[-len(extra.guards) :], strict=True))
+        if current[retired_key]:
+            raise _retired(self.handler)
+        if self.parent is not None:
+            self.parent.after_commit(current)
+            for row in filter(None, map(current.get, own.guards)):  # Another branch has submitted the same ID.
+                self.parent.remember(row)
+        return Conflict(result.rows[: -len(extra.guards)])
+
+    def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:
+        identity = (operation.stream, operation.epoch, operation.op_id)
+        records: list[SubmissionRecord | LabelRecord] = []
+        submission = SubmissionRecord(*identity, at=operation.at, number=number, not_before=self.not_before)
+        if self.parent is not None:
+            job = self.parent.job
+            family = {"parent": self.parent.key, "parent_id": job.op_id, "root": job.root or job.operation}
+            records.append(msgspec.structs.replace(submission, **family))
+        elif self.not_before:
+            records.append(submission)
+        if labels := self.labels[operation.op_id]:
+            records.append(LabelRecord(self.handler.name, *identity, at=operation.at, number=number, labels=labels))
+        return records

@@ -1,0 +1,360 @@
+"""The index tables of an `App`, and the rows that each of its records has in them.
+
+`journal._core.jobs` follows a job through these tables. In a key, *job* is the result of `job_key`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum, IntEnum
+from typing import Final, assert_never
+
+from journal import _records as records
+from journal._packing import DIGEST_BYTES, TIME_MAX, digest, encode, pack_u64
+from journal._records import ERASED, FINISHED, CallRecord, JobRecord, LimitRecord
+
+WAITERS: Final = b"\x22"  # topic + rank + job -> JobRecord
+READY: Final = b"\x23"  # lane + priority + due time + operation -> JobRecord that a worker may claim
+LOOKUPS: Final = b"\x24"  # effect name + due time + digest of the call -> CallRecord, if workers check the effect
+EVENTS: Final = b"\x25"  # job + digest of the name + digest of the ID -> EventRecord
+ORDER_GROUPS: Final = b"\x26"  # handler + order + operation -> JobRecord, while it holds back later jobs
+TIMERS: Final = b"\x27"  # time + job or count -> JobRecord or LimitRecord that needs a worker at that time
+JOB_STATUSES: Final = b"\x28"  # status + handler + operation -> JobRecord
+JOBS: Final = b"\x29"  # job -> its last JobRecord
+CLAIMS: Final = b"\x2a"  # job -> JobRecord, while it has an owner
+FINISH_TIMES: Final = b"\x2b"  # TIME_MAX minus the time + job -> JobRecord; the most recently finished job is first
+CALLS: Final = b"\x2c"  # job + digest of kind and key -> CallRecord
+CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect, step or watch
+GROUP_HEADS: Final = b"\x31"  # handler + order -> the first JobRecord of that group in ORDER_GROUPS
+SUBMISSIONS: Final = b"\x32"  # digest of stream, epoch and op_id -> SubmissionRecord
+CHILDREN: Final = b"\x33"  # parent job + time + number + digest -> SubmissionRecord
+LABELS: Final = b"\x34"  # digest of handler, stream, epoch and op_id -> LabelRecord
+LABELLED: Final = b"\x35"  # digest of a label + time + number + digest -> LabelRecord
+PAUSES: Final = b"\x36"  # kind + name -> PauseRecord, while paused or retired
+RETIRED: Final = b"\x37"  # handler -> PauseRecord, while retired
+SCHEDULES: Final = b"\x38"  # name -> ScheduleRecord
+LIMITS: Final = b"\x39"  # count -> LimitRecord, while the count is in use
+HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds a slot
+SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
+ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
+
+JOB_TABLES: Final = {
+    WAITERS: "waiters",
+    READY: "ready",
+    LOOKUPS: "lookups",
+    EVENTS: "events",
+    ORDER_GROUPS: "order_groups",
+    TIMERS: "timers",
+    JOB_STATUSES: "job_statuses",
+    JOBS: "jobs",
+    CLAIMS: "claims",
+    FINISH_TIMES: "finish_times",
+    CALLS: "calls",
+    CALLERS: "callers",
+    GROUP_HEADS: "group_heads",
+    SUBMISSIONS: "submissions",
+    CHILDREN: "children",
+    LABELS: "labels",
+    LABELLED: "labelled",
+    PAUSES: "pauses",
+    RETIRED: "retired",
+    SCHEDULES: "schedules",
+    LIMITS: "limits",
+    HOLDERS: "holders",
+    SATURATED: "saturated",
+    ISOLATED: "isolated",
+}
+
+PRIORITY_MAX: Final = (1 << 63) - 1
+TOPIC_PREFIX_BYTES: Final = len(WAITERS) + 1 + DIGEST_BYTES
+"""The length of the part of a `WAITERS` key that all jobs with the same topic share."""
+
+DEATHS_OF_SUSPECT: Final = 2
+"""A job is a suspect after its process has died this many times in a row.
+
+A single death is usually caused by a deployment or by another job.
+"""
+DEATHS_BEFORE_ISOLATION: Final = DEATHS_OF_SUSPECT + 1
+
+
+class Topic(bytes, Enum):
+    """The kind of a *topic*: something that a job can wait for. A topic is its kind followed by a subject.
+
+    The commit that changes a topic with an upper-case kind also wakes its jobs. Workers poll the other kinds.
+    """
+
+    EVENT = b"E"
+    """A value is delivered to the job. The subject is the name."""
+    RESOLUTION = b"F"
+    """An operator resolves or clears the effect with this key."""
+    JOB = b"J"
+    """The job with this `job_key` finishes."""
+    LIMIT = b"L"
+    """This count has capacity."""
+    DECLARATION = b"c"
+    """A worker declares the effects and steps that the job requires."""
+    DESCENDANTS = b"d"
+    """The job's descendants have been cancelled."""
+    END_OF_ATTEMPT = b"f"
+    """The effect with this key is no longer in flight."""
+    NEW_PROCESS = b"n"
+    """A process opens the app, perhaps with other code."""
+    DECODING = b"o"
+    """A worker can decode the job's operation, and compute its labels, priority and limits."""
+    RESUMPTION = b"p"
+    """The effect with this name is no longer paused."""
+    CONFIRMATION = b"r"
+    """An operator confirms a restore."""
+    SETTLEMENT = b"s"
+    """The effect with this key can no longer happen."""
+
+
+class LaneKind(IntEnum):
+    """The kinds of ready jobs that take turns within a handler."""
+
+    NEW = 1
+    RESUMED = 2
+    SUSPECT = 3
+    """A worker runs only one of these at a time."""
+    ISOLATED = 4
+    """These run alone."""
+
+
+def name_key(name: str) -> bytes:
+    """Encode a name of up to 255 bytes so that it is not a prefix of another."""
+    encoded = name.encode()
+    return b"%c%b" % (len(encoded), encoded)
+
+
+def job_key(handler: str, operation: int) -> bytes:
+    """Return the part of a row key that identifies a job."""
+    return pack_u64(operation) + name_key(handler)
+
+
+def split_job_key(key: bytes) -> tuple[str, int]:
+    """Return the arguments from which `job_key` made a key."""
+    return key[9:].decode(), int.from_bytes(key[:8])
+
+
+def key_of(job: JobRecord) -> bytes:
+    """Return a job's `job_key`."""
+    return job_key(job.handler, job.operation)
+
+
+def callee_key(kind: str, encoded_key: bytes) -> bytes:
+    """Return the part of a row key that identifies an effect, a step or another call."""
+    return digest(kind.encode() + encoded_key)
+
+
+def events_prefix(job: bytes, name: str) -> bytes:
+    """Return the prefix of the rows of the values that were delivered to a job under one name."""
+    return EVENTS + job + digest(name.encode())
+
+
+def event_key(job: bytes, name: str, event_id: str | None) -> bytes:
+    """Return the key of one delivered value."""
+    return events_prefix(job, name) + digest((event_id or "").encode())
+
+
+def status_prefix(status: str, handler: str) -> bytes:
+    """Return the prefix of the rows of a handler's jobs that have a status."""
+    return JOB_STATUSES + name_key(status) + name_key(handler)
+
+
+def submission_key(stream: str, epoch: int, op_id: str) -> bytes:
+    """Return the key of an operation's `SubmissionRecord`."""
+    return SUBMISSIONS + digest(encode((stream, epoch, op_id)))
+
+
+def labels_key(handler: str, stream: str, epoch: int, op_id: str) -> bytes:
+    """Return the key of a job's `LabelRecord`."""
+    return LABELS + digest(encode((handler, stream, epoch, op_id)))
+
+
+def label_prefix(name: str, value: str) -> bytes:
+    """Return the prefix of the rows of the jobs that have a label."""
+    return LABELLED + digest(encode((name, value)))
+
+
+def pause_key(kind: str, name: str) -> bytes:
+    """Return the key of the row that exists while a handler or an effect is paused."""
+    return PAUSES + name_key(kind) + name.encode()
+
+
+def count_key(limit: str, value: bytes = b"") -> bytes:
+    """Return the key of a count. `value` is the fingerprint of a `by` value.
+
+    The empty name is that of the counts of functions without limits. Their `value` is the function's name.
+    """
+    return name_key(limit) + value
+
+
+def split_count_key(count: bytes) -> tuple[str, bytes]:
+    """Return the arguments from which `count_key` made a key."""
+    end = 1 + count[0]
+    return count[1:end].decode(), count[end:]
+
+
+def waiters_prefix(topic: bytes) -> bytes:
+    """Return the prefix of the rows of the jobs that wait for a topic."""
+    return WAITERS + topic[:1] + digest(topic[1:])
+
+
+def limit_rank(priority: int, since: int, job: bytes) -> bytes:
+    """Return the end of a `WAITERS` key for a limit. Jobs are woken in this order."""
+    return pack_u64(PRIORITY_MAX - priority) + pack_u64(since) + job
+
+
+def lane_prefix(job: JobRecord) -> bytes:
+    """Return the prefix of a job's *lane*: the ready jobs with the same handler, `LaneKind` and assignee."""
+    return b"%b%b%c%b" % (READY, name_key(job.handler), lane_kind(job), pack_u64(job.assignee))
+
+
+def lane_kind(job: JobRecord) -> LaneKind:
+    """Return the kind of a ready job."""
+    if job.deaths >= DEATHS_BEFORE_ISOLATION:
+        return LaneKind.ISOLATED
+    if job.deaths >= DEATHS_OF_SUSPECT:
+        return LaneKind.SUSPECT
+    return LaneKind.NEW if job.is_new else LaneKind.RESUMED
+
+
+def is_ready(job: JobRecord) -> bool:
+    """Return whether a worker may claim a recorded job. Format 3 did not set `ready_after`."""
+    return bool(job.ready_after) or job.due_at == 0
+
+
+def is_behind(job: JobRecord) -> bool:
+    """Return whether a job waits for an earlier one with its `ordered_by` value. Format 3 did not set `is_behind`."""
+    if job.is_behind:
+        return True
+    return bool(job.order) and job.status == "pending" and job.due_at is None and not job.topics
+
+
+def topics_of(job: JobRecord) -> list[bytes]:
+    """Return the topics of a job: those that it lists, and those that follow from its other fields."""
+    topics = list(job.topics)
+    if job.cancels_children:
+        topics.append(Topic.DESCENDANTS + key_of(job))
+    if job.status in FINISHED or is_ready(job):
+        return topics
+    if job.effect:
+        topics.append(Topic.RESOLUTION + job.effect)
+    match job.reason:
+        case "event" if not job.topics and not job.gather:  # format 3
+            topics.append(Topic.EVENT + (job.wait or "").encode())
+        case "in-flight":
+            topics.append(Topic.END_OF_ATTEMPT + (job.effect or b""))
+        case "restored":
+            topics.append(Topic.CONFIRMATION + b"")
+        case "code-changed" if job.requires:
+            topics.append(Topic.DECLARATION + encode((job.handler, job.requires)))
+        case "code-changed" | "diverged":
+            topics.append(Topic.NEW_PROCESS + job.handler.encode())
+        case "invalid-operation" if job.order is not None:
+            topics.append(Topic.DECODING + job.handler.encode())
+    return topics
+
+
+def app_keys(record: records.AppRecord) -> tuple[bytes, ...]:
+    """Return a record's index keys, starting with the one that all versions of the record share."""
+    match record:
+        case JobRecord():
+            return tuple(_job_keys(record))
+        case CallRecord():
+            return tuple(_call_keys(record))
+        case records.EventRecord():
+            return (event_key(record.job, record.name, record.id),)
+        case records.SubmissionRecord():
+            key = submission_key(record.stream, record.epoch, record.op_id)
+            if not record.parent:
+                return (key,)
+            return key, CHILDREN + record.parent + _submission_rank(record, key)
+        case records.LabelRecord():
+            key = labels_key(record.handler, record.stream, record.epoch, record.op_id)
+            return key, *[label_prefix(*label) + _submission_rank(record, key) for label in record.labels]
+        case records.PauseRecord():
+            return tuple(_pause_keys(record))
+        case records.ScheduleRecord():
+            return (SCHEDULES + record.name.encode(),)
+        case LimitRecord():
+            return tuple(_limit_keys(record))
+        case _:
+            assert_never(record)
+
+
+def _job_keys(job: JobRecord) -> Iterator[bytes]:
+    handler = name_key(job.handler)
+    operation = pack_u64(job.operation)
+    key = operation + handler
+    is_finished = job.status in FINISHED
+    yield JOBS + key
+    yield JOB_STATUSES + name_key(job.status) + handler + operation
+    if job.owner:
+        yield CLAIMS + key
+    if job.is_isolated:
+        yield ISOLATED
+    if is_finished and job.result != ERASED:
+        yield FINISH_TIMES + pack_u64(TIME_MAX - job.at) + key
+
+    if is_ready(job):
+        due = pack_u64(job.ready_at or job.at) + pack_u64(job.ready_after)
+        yield lane_prefix(job) + pack_u64(PRIORITY_MAX - job.priority) + due + operation
+    elif job.gather and not job.topics:  # One of its sources is ready, so a worker has to check the others.
+        yield TIMERS + pack_u64(0) + JOBS + key
+    elif job.due_at is not None:
+        yield TIMERS + pack_u64(job.due_at) + JOBS + key
+
+    if job.order and (job.owner or job.holds_order or not is_finished):
+        yield ORDER_GROUPS + handler + job.order + operation
+        if not is_behind(job):
+            yield GROUP_HEADS + handler + job.order
+
+    if job.reason is not None or job.topics or job.cancels_children:
+        yield from _waiter_keys(job, key)
+
+
+def _waiter_keys(job: JobRecord, key: bytes) -> Iterator[bytes]:
+    for topic in topics_of(job):
+        match topic[:1]:
+            case Topic.EVENT:  # `deliver` reads the job itself.
+                pass
+            case Topic.LIMIT:  # A priority orders a handler's executions, but not the calls of different handlers.
+                priority = job.priority if job.status == "pending" else 0
+                yield waiters_prefix(topic) + limit_rank(priority, job.limited_since, key)
+            case Topic.NEW_PROCESS:  # by the position of the claim that ended with the job being parked
+                yield waiters_prefix(topic) + pack_u64(job.previous) + key
+            case _:
+                yield waiters_prefix(topic) + key
+
+
+def _call_keys(call: CallRecord) -> Iterator[bytes]:
+    callee = callee_key(call.kind, call.key)
+    if call.job:
+        yield CALLS + call.job + callee
+    if call.kind in ("effect", "step", "watch"):
+        yield CALLERS + callee + call.job
+        if call.due_at is not None:
+            yield LOOKUPS + name_key(call.name) + pack_u64(call.due_at) + digest(callee + call.job)
+
+
+def _submission_rank(record: records.SubmissionRecord | records.LabelRecord, key: bytes) -> bytes:
+    return pack_u64(record.at) + pack_u64(record.number) + key[1:]
+
+
+def _pause_keys(pause: records.PauseRecord) -> Iterator[bytes]:
+    if pause.state != "active":
+        yield pause_key(pause.kind, pause.name)
+    if pause.state == "retired":
+        yield RETIRED + pause.name.encode()
+
+
+def _limit_keys(limit: LimitRecord) -> Iterator[bytes]:
+    if limit.holders or limit.has_waiters or limit.check_at is not None:
+        yield LIMITS + limit.count
+    for owner, _ in limit.holders:
+        yield HOLDERS + pack_u64(owner) + limit.count
+    if limit.has_waiters:
+        yield SATURATED + limit.count
+    if limit.check_at is not None:
+        yield TIMERS + pack_u64(limit.check_at) + LIMITS + limit.count

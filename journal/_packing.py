@@ -1,0 +1,20 @@
+"""The encodings that row keys and stored records are made of."""
+
+from __future__ import annotations
+
+import struct
+from hashlib import sha256
+from typing import Final
+
+import msgspec
+
+TIME_MAX: Final = (1 << 64) - 1
+DIGEST_BYTES: Final = 16
+
+pack_u64: Final = struct.Struct(">Q").pack
+encode: Final = msgspec.msgpack.Encoder().encode
+
+
+def digest(data: bytes) -> bytes:
+    """Return the first 16 bytes of the SHA-256 hash, which PostgreSQL can compute too."""
+    return sha256(data).digest()[:DIGEST_BYTES]

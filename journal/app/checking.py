@@ -1,0 +1,92 @@
+"""`App.check`: a trial replay of the unfinished jobs, which runs no effect or step and writes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from journal._core.jobs import intake, reading
+from journal._core.jobs.changes import Ending
+from journal._core.jobs.execution import CODE_REASONS
+from journal._core.jobs.queue import Claim
+from journal._records import UNFINISHED, JobRecord
+from journal._store import PAGE_RECORDS, Row
+from journal.app.session import Session, Sessions
+from journal.app.worker.runner import Runner
+from journal.values import Finding
+
+_THREADS: Final = 8
+"""Trials at once. One may have to wait for a second for a branch that never arrives."""
+
+
+def check(sessions: Sessions, progress: Callable[[int, int], object] | None) -> list[Finding]:
+    """Return the problems of the handlers, and then those of the jobs in log order."""
+    session = sessions.get()
+    findings = list(_check_handlers(session))
+    jobs = [
+        row
+        for row in reading.list_jobs(session.ctx.store, None, UNFINISHED)
+        if row.record.handler in session.app.handlers
+    ]
+    remaining = iter(jobs)
+    done = 0
+    with ThreadPoolExecutor(_THREADS, thread_name_prefix="journal-check") as pool:
+        while page := list(islice(remaining, PAGE_RECORDS)):
+            payloads = reading.read_payloads(session.ctx.store, page)
+            trials = [
+                pool.submit(contextvars.copy_context().run, partial(_check_job, sessions, session, row, payload))
+                for row, payload in zip(page, payloads, strict=True)
+            ]
+            findings += filter(None, [trial.result() for trial in trials])
+            done += len(page)
+            if progress is not None:
+                progress(done, len(jobs))
+    return findings
+
+
+def _check_handlers(session: Session) -> Iterator[Finding]:
+    store = session.ctx.store
+    saved = reading.read_handlers(store)
+    for name in saved.keys() - session.app.handlers.keys():
+        problem = (
+            f"the journal has handler {name!r}, but the code does not; if it was renamed, pass its old name as name=; "
+            "if it was removed, retire it"
+        )
+        yield Finding("handlers", None, problem, kind="missing", handler=name)
+    for handler in session.app.handlers.values():
+        try:
+            intake.check_handler(store, handler, saved)
+        except ValueError as error:
+            yield Finding("handlers", None, str(error), kind="invalid", handler=handler.name)
+
+
+def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
+    job = row.record
+    error = intake.find_error(session.ctx, session.app.handlers[job.handler], row, payload)
+    if error is not None:
+        ending = Ending(event="park", reason="invalid-operation", error=error)
+    else:
+        claim = Claim(row, payload, has_history=bool(row.position))
+        runner = Runner(sessions, session, claim, lambda: False, is_dry=True)
+        if runner.is_async:
+            asyncio.run_coroutine_threadsafe(runner.run_async(), session.background_loop()).result()
+        else:
+            runner.run()
+        ending = runner.ending or Ending(event="release")
+
+    if ending.event == "park" and job.status == "parked" and ending.reason not in CODE_REASONS:
+        return None  # The code is not the cause.
+    subject = f"job {job.op_id!r} of handler {job.handler!r}"
+    kind: str | None
+    if ending.event == "park":
+        kind, problem = ending.reason, f"{subject} would be parked ({ending.reason}): {ending.error}"
+    elif ending.failures is not None:
+        kind, problem = "raised", f"{subject} would raise {ending.error}"
+    else:
+        return None
+    return Finding("jobs", row.position or job.operation, problem, kind=kind, handler=job.handler, id=job.op_id)

@@ -1,0 +1,166 @@
+"""`Limit`, and the checks of the options that `App`'s decorators take. A bad option raises at decoration."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any, Self, cast
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from cronsim import CronSim, CronSimError
+
+from journal._codec.keys import check_name
+from journal._core.jobs.options import Bounds, Debounce, ScheduleSpec
+from journal._core.validation import check_bool, check_int, nanoseconds
+from journal.app.functions import NAME_BYTES_MAX, is_async
+from recovery.retry import Duration, Retry, to_seconds
+
+
+class Limit:
+    """A concurrency or rate limit that holds across all processes. `App.limit` creates it.
+
+    Attributes:
+        name: The limit's name.
+    """
+
+    def __init__(self, name: str, concurrency: int | None, rate: tuple[int, Duration] | None) -> None:
+        self.name = check_name(name, "name", NAME_BYTES_MAX)
+        if concurrency is None and rate is None:
+            raise ValueError(f"limit {name!r} needs a bound; pass concurrency=n, rate=(n, period) or both")
+        slots = 0 if concurrency is None else _check_bound(concurrency, "concurrency")
+        starts, period = (0, 0) if rate is None else _check_rate(rate)
+        self._bounds = Bounds(slots, starts, period)
+        self._by: Callable[..., Any] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Limit {self.name!r}>"
+
+    def by(self, function: Callable[..., Any]) -> Self:
+        """Return a form of this limit that counts separately for each value of a function, such as each customer.
+
+        For an effect or step, the function takes any of its arguments by name, like `key=`. For a handler, it takes the
+        operation. Equal values share a count, also between different functions.
+
+        Raises:
+            TypeError: `function` is not a plain function.
+            ValueError: This limit is already the result of `by`.
+        """
+        if not callable(cast("object", function)) or is_async(function):
+            raise TypeError(f"by() of limit {self.name!r} needs a plain function, not {function!r}")
+        if self._by is not None:
+            raise ValueError(
+                f"limit {self.name!r} already has a by() function; return a tuple from one function instead"
+            )
+        limit = copy.copy(self)
+        limit._by = function  # noqa: SLF001 - of the same class
+        return limit
+
+
+def _check_bound(value: Any, name: str) -> int:
+    if check_int(value, name, 1) >= 1 << 63:
+        raise ValueError(f"{name} must be less than 2**63, not {value}")
+    return int(value)
+
+
+def _check_rate(rate: Any) -> tuple[int, int]:
+    if not isinstance(rate, tuple | list) or len(rate) != 2:
+        raise TypeError(f"rate must be a pair of a number of starts and a period, such as (20, 1), not {rate!r}")
+    period = to_seconds(rate[1], "the period of rate", allow_zero=False)
+    return _check_bound(rate[0], "the number of starts of rate"), nanoseconds(period)
+
+
+def check_retry(retry: object) -> Retry:
+    """Return a valid `retry`."""
+    if not isinstance(retry, Retry):
+        raise TypeError(f"retry must be a Retry, such as Retry(attempts=3), not {retry!r}")
+    return retry
+
+
+def check_choice(value: Any, option: str, *choices: str) -> Any:
+    """Return the value of an option that takes one of some strings."""
+    if value not in choices:
+        *others, last = map(repr, choices)
+        raise ValueError(f"{option} must be {', '.join(others)} or {last}, not {value!r}")
+    return value
+
+
+def check_scope(scope: Any, key: Any) -> bool:
+    """Return whether `scope` makes the keys of an effect or step belong to one job."""
+    if check_choice(scope, "scope", "journal", "job") == "job" and key is None:
+        raise ValueError("scope='job' requires key=; without a key, a function is already called once per job")
+    return bool(scope == "job")
+
+
+def exception_types(value: Any, option: str) -> tuple[type[Exception], ...]:
+    """Convert one exception class, or several, to a tuple. `option` names the argument in the `TypeError`."""
+    types = tuple(value) if isinstance(value, tuple | list | set) else (value,)
+    if not all(isinstance(member, type) and issubclass(member, Exception) for member in types):
+        raise TypeError(f"{option} must be a subclass of Exception or a tuple of them, not {value!r}")
+    return types
+
+
+def optional_seconds(value: Any, option: str, *, allow_zero: bool = False) -> float | None:
+    """Return a duration in seconds, or `None` if it is not set."""
+    return None if value is None else to_seconds(value, option, allow_zero=allow_zero)
+
+
+def check_debounce(debounce: Any, ordered_by: Any) -> Debounce | None:
+    """Return a valid `debounce`."""
+    if debounce is None:
+        return None
+    if ordered_by is None:
+        raise ValueError("debounce requires ordered_by, which tells the operations that replace each other")
+    if not isinstance(debounce, tuple | list):
+        return Debounce(nanoseconds(to_seconds(debounce, "debounce")))
+    if len(debounce) != 2:
+        raise TypeError(f"debounce must be a duration or a pair (quiet, maximum), not {debounce!r}")
+    quiet, maximum = (to_seconds(duration, "debounce") for duration in debounce)
+    if maximum < quiet:
+        raise ValueError(f"the maximum of debounce must be at least its quiet period, not {debounce!r}")
+    return Debounce(nanoseconds(quiet), nanoseconds(maximum))
+
+
+def check_schedule(when: Any, timezone: Any, missed: Any, overlap: Any) -> ScheduleSpec:
+    """Return the valid options of a schedule."""
+    check_choice(missed, "missed", "latest", "all")
+    check_bool(overlap, "overlap")
+    zone = _check_timezone(timezone)
+    checked = _check_cron(when, zone) if isinstance(when, str) else _check_interval(when)
+    return ScheduleSpec(checked, timezone, zone, missed, overlap)
+
+
+def _check_timezone(timezone: Any) -> tzinfo:
+    if not isinstance(timezone, str):
+        raise TypeError(f"timezone must be a name such as 'Europe/Berlin', not {timezone!r}")
+    if timezone == "UTC":  # This needs no time zone database.
+        return UTC
+    try:
+        return ZoneInfo(timezone)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ValueError(
+            f"unknown time zone {timezone!r}; use a name such as 'Europe/Berlin', "
+            "and install the tzdata package if the system has no time zones"
+        ) from None
+
+
+def _check_cron(when: str, zone: tzinfo) -> str:
+    fields = when.split()
+    if len(fields) != 5:
+        raise ValueError(f"a cron expression has five fields, as in '0 2 * * *', but {when!r} has {len(fields)}")
+    try:
+        first = next(CronSim(when, datetime.fromtimestamp(0, zone)), None)
+    except CronSimError as error:
+        raise ValueError(f"invalid cron expression {when!r}: {error}") from None
+    if first is None:
+        raise ValueError(f"the cron expression {when!r} never matches; check its day and month")
+    return " ".join(fields)
+
+
+def _check_interval(when: Any) -> int:
+    if not isinstance(when, int | float | timedelta) or isinstance(when, bool):
+        raise TypeError(f"when must be a cron expression or a duration, as in @app.schedule('0 2 * * *'), not {when!r}")
+    seconds = to_seconds(when, "when", allow_zero=False)
+    if seconds != int(seconds):
+        raise ValueError(f"when must be a whole number of seconds, not {when!r}")
+    return nanoseconds(seconds) // 1_000_000_000 if seconds > 1 << 30 else int(seconds)

@@ -1,0 +1,296 @@
+"""Everything that a worker does besides running jobs. A new duty is a new method and one more line in `listing`."""
+
+from __future__ import annotations
+
+import math
+import os
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, cast
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs import late_successes, reading, sweeps
+from journal._core.jobs.options import POLL_SECONDS
+from journal._core.jobs.queue import Queue
+from journal._core.jobs.schedules import Ticker
+from journal._core.log import outbox
+from journal._core.maintenance import erasure
+from journal._core.requests import Steps, unconfirmed
+from journal._core.validation import nanoseconds
+from journal._limits import RECONCILE_TIMEOUT_SECONDS
+from journal._records import WorkerRow
+from journal._store import Row, Write
+from journal.app.decorators import EffectDefinition
+from journal.app.session import Session
+from journal.app.worker.slots import Slots, Task
+
+SWEEP_SECONDS: Final = 0.5
+"""How often a worker looks for changes that no commit announces, such as the death of a process."""
+_OVERDUE_SECONDS: Final = 0.25
+_LIVENESS_SECONDS: Final = 5
+"""How often a worker checks whether the other listed workers are alive. That only affects how they share jobs."""
+_RETENTION_SECONDS: Final = 60
+"""The longest pause between searches for expired jobs. Each search reads the jobs that cannot be erased yet."""
+
+
+@dataclass(eq=False)
+class Service:
+    """A duty that the dispatcher calls in its own thread, every `interval` seconds.
+
+    `function` does a bounded amount of work. If it returns true, it has achieved something, and is called again at once.
+    """
+
+    name: str
+    interval: float
+    function: Callable[[], bool]
+    due_at: float = -math.inf
+
+
+class Services:
+    """The duties of one worker, for one session and one version of the app's declarations.
+
+    `note` receives the records that they write.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        queue: Queue,
+        slots: Slots,
+        note: Callable[[list[Row[Any]]], None],
+        *,
+        is_background: bool,
+    ) -> None:
+        self._session = session
+        self._ctx = session.ctx
+        self._queue = queue
+        self._slots = slots
+        self._note = note
+        self._is_background = is_background
+        self._started_at = session.ctx.now()
+        self._ticker = Ticker(session.ctx, session.handle.hooks, session.app.handlers.values(), session.schedule_starts)
+        self._poller = sweeps.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
+        self._effects = frozenset(session.registry.effect_names())
+        self._row_key = store.WORKERS + store.pack_u64(queue.worker)
+        self._listed: dict[int, WorkerRow] = {}
+        self._surveyed_at = self._liveness_at = -math.inf
+        self._has_lookups = False
+        self._retention_start = b""
+
+    def listing(self) -> list[Service]:
+        """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
+        services = [
+            Service("overdue tasks", _OVERDUE_SECONDS, self.find_overdue),
+            Service("workers", SWEEP_SECONDS, self.list_workers),
+            Service("outbox", POLL_SECONDS, self.drain_outbox),
+            Service("held schedules", SWEEP_SECONDS, self.retry_held_schedules),
+            Service("schedules", 0, self.add_ticks),
+            Service("rescue", SWEEP_SECONDS, self.rescue),
+            Service("late successes", SWEEP_SECONDS, self.apply_late_successes),
+            Service("polled topics", SWEEP_SECONDS, self.poll_topics),
+            Service("changed limits", math.inf, self.review_limits),
+            Service("survey", 0, self.survey),
+            Service("assignments", SWEEP_SECONDS, self.unassign),
+            Service("intake", 0, self.admit),
+            Service("timers", 0, self.fire_timers),
+            Service("lookups", SWEEP_SECONDS, self.request_lookups),
+            Service("start of lookups", 0, self.start_lookups),
+        ]
+        if (seconds := self._session.registry.retention_seconds) is not None:
+            interval = min(max(seconds, SWEEP_SECONDS), _RETENTION_SECONDS)
+            services.append(Service("retention", interval, partial(self.expire, seconds)))
+        return services
+
+    def next_at(self) -> int:
+        """Return the time of the next timer or tick, or at which a handler's limit may have room."""
+        return min(self._queue.next_timer_at, self._ticker.next_at(), *self._queue.blocked.values())
+
+    def next_tick_at(self) -> int:
+        """Return the time of the next tick."""
+        return self._ticker.next_at()
+
+    def _sweep(self, steps: Steps[list[Row[Any]]]) -> bool:
+        changed = self._session.run(unconfirmed(steps))
+        self._queue.observe(changed)
+        self._note(changed)
+        return bool(changed)
+
+    def survey(self) -> bool:
+        """Look for work that other processes have added."""
+        now = self._ctx.monotonic()
+        if self._queue.is_stale or now >= self._surveyed_at + POLL_SECONDS:
+            self._surveyed_at = now
+            self._session.run(self._queue.survey())
+        return False
+
+    def admit(self) -> bool:
+        """Record the new jobs of the handlers that have an order or a priority."""
+        changed = self._session.run(self._queue.admit()) if self._queue.needs_intake() else []
+        self._note(changed)
+        return bool(changed or self._queue.unadmitted)
+
+    def fire_timers(self) -> bool:
+        """Make the jobs ready whose deadlines have passed, or whose limits have room again."""
+        if self._queue.next_timer_at > self._ctx.now():
+            return False
+        has_fired = self._sweep(sweeps.fire_timers(self._session.app))
+        self._session.handle.read(self._queue.read_next_timer, set())
+        if not has_fired:  # Another worker was first.
+            self._queue.invalidate()
+        return has_fired
+
+    def add_ticks(self) -> bool:
+        """Append the ticks of schedules that are due."""
+        if self._ticker.next_at() > self._ctx.now():
+            return False
+        streams = self._session.run(self._ticker.add_due())
+        for stream in streams:
+            self._queue.submitted(stream)
+        return bool(streams) or self._ticker.next_at() <= self._ctx.now()
+
+    def retry_held_schedules(self) -> bool:
+        """Check the schedules again that a pause or an unfinished job has held back."""
+        self._ticker.retry_held()
+        return False
+
+    def drain_outbox(self) -> bool:
+        """Move one page of the outbox to the log."""
+        session = self._session
+        if not self._ctx.drains_outbox or not session.handle.read(outbox.first_page, set()):
+            return False
+        session.run(outbox.drain(self._ctx, session.handle.hooks, 0))
+        self._queue.invalidate()
+        return True
+
+    def rescue(self) -> bool:
+        """Release the claims and the slots of dead owners, and those that a storage error has left behind."""
+        session = self._session
+        if self._ctx.postponed:
+            session.handle.commit_unsent()
+        with session.claim_lock:
+            has_rescued = self._sweep(sweeps.rescue(self._ctx, self._queue.handlers, session.executing))
+        if session.app.limits:
+            has_rescued |= self._sweep(sweeps.free_slots_of_dead_owners(session.app))
+        return has_rescued
+
+    def apply_late_successes(self) -> bool:
+        """Settle the effects whose owners reported a success after they had been given up."""
+        has_applied = self._session.run(unconfirmed(late_successes.apply_all(self._ctx)))
+        if has_applied:
+            self._queue.invalidate()
+        return has_applied
+
+    def poll_topics(self) -> bool:
+        """Wake the jobs that wait for other code, an effect in flight, or the end of a pause or of a restore."""
+        return self._sweep(self._poller.poll())
+
+    def review_limits(self) -> bool:
+        """Apply this app's bounds to the limits for which jobs are waiting."""
+        self._sweep(sweeps.review_limits(self._session.app))
+        return False
+
+    def request_lookups(self) -> bool:
+        """Make `start_lookups` look for work as soon as a slot is free."""
+        self._has_lookups = True
+        return False
+
+    def start_lookups(self) -> bool:
+        """Reconcile or resend the effects that no job will call again."""
+        session, free = self._session, self._slots.free()
+        if not self._has_lookups or not free:
+            return False
+        self._has_lookups = False
+        with session.claim_lock:
+            rows = session.run(unconfirmed(sweeps.due_lookups(self._ctx, self._effects, free, session.executing)))
+            for row in rows:
+                effect = cast("EffectDefinition", session.registry.callees[row.record.name])
+                is_async = effect.function.is_async
+                run = session.run_async if is_async else session.run
+                self._slots.add(Task(session, row.position, partial(run, effect.check_stored(session, row)), is_async))
+        self._has_lookups = len(rows) == free
+        return bool(rows)
+
+    def find_overdue(self) -> bool:
+        """Free the slots of the tasks that cannot be interrupted, but are past their time or cancelled."""
+        now = self._ctx.monotonic()
+        tasks = [task for task in self._slots.tasks if task.started_at and now >= task.started_at + _OVERDUE_SECONDS]
+        jobs = [keys.JOBS + task.runner.execution.key for task in tasks if task.runner]
+        current = self._session.handle.read(partial(reading.get_all, wanted=jobs), set()) if jobs else {}
+        for task in tasks:
+            if task.runner is None:
+                task.is_overdue = now >= task.started_at + RECONCILE_TIMEOUT_SECONDS
+                continue
+            execution = task.runner.execution
+            row = current[keys.JOBS + execution.key]
+            has_lost_claim = row is None or row.position != task.position
+            task.is_overdue = has_lost_claim or any(now >= deadline for deadline in execution.deadlines.copy().values())
+            if task.runner.is_stuck():
+                job = execution.job
+                self._session.handle.log.emit("warning", "handler_abandoned", handler=job.handler, op_id=job.op_id)
+                self._slots.abandon(task, execution.ending())
+        return False
+
+    def list_workers(self) -> bool:
+        """Keep a background worker listed, remove the workers whose processes have ended, and note the others."""
+        if not self._is_background:
+            return False
+        listed = self._session.handle.read(reading.read_listed_workers, set())
+        own = self._own_row()
+        rows: list[tuple[bytes, bytes | None]] = []
+        if listed.pop(self._queue.worker, None) != own:
+            rows.append((self._row_key, store.encode(own)))
+        now = self._ctx.monotonic()
+        if listed != self._listed or now >= self._liveness_at + _LIVENESS_SECONDS:
+            self._listed, self._liveness_at = listed, now
+            statuses = {number: self._ctx.store.owner_status(row.owner) for number, row in listed.items()}
+            live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
+            self._queue.workers = {**live, self._queue.worker: own}
+            rows += [
+                (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status
+            ]
+        if rows:
+            self._session.run(_commit(Write(rows=rows)))
+        return False
+
+    def _own_row(self) -> WorkerRow:
+        app = self._session.app
+        overdue = [task.runner.execution.key for task in self._slots.tasks if task.is_overdue and task.runner]
+        return WorkerRow(
+            owner=self._ctx.store.owner,
+            host=socket.gethostname(),
+            pid=os.getpid(),
+            started_at=self._started_at,
+            concurrency=self._slots.concurrency,
+            handlers=tuple(self._queue.handlers),
+            opened_after=app.opened_after,
+            declared=tuple(sorted(app.declared)),
+            overdue=tuple(overdue),
+        )
+
+    def unlist(self) -> None:
+        """Remove a background worker from the list."""
+        if self._is_background:
+            self._session.run(_commit(Write(rows=[(self._row_key, None)])))
+
+    def unassign(self) -> bool:
+        """Take over the jobs that were left to a worker which has stopped since."""
+        if not self._queue.foreign_lanes:
+            return False
+        workers = self._session.handle.read(reading.read_workers)
+        lanes = [lane for lane, worker in self._queue.foreign_lanes.items() if worker not in workers]
+        return any([self._sweep(sweeps.unassign(self._ctx, lane)) for lane in lanes])  # noqa: C419 - all must run
+
+    def expire(self, seconds: float) -> bool:
+        """Erase the jobs that finished more than `seconds` ago. A background worker does one batch at a time."""
+        cutoff = self._ctx.now() - nanoseconds(seconds)
+        while True:
+            steps = erasure.expire(self._ctx, self._session.app.handlers, cutoff, self._retention_start)
+            self._retention_start = self._session.run(steps)
+            if self._is_background or not self._retention_start:
+                return bool(self._retention_start)
+
+
+def _commit(write: Write) -> Steps[None]:
+    yield write

@@ -1,0 +1,33 @@
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from recovery import Retry
+
+
+def test_delay_grows_to_its_maximum() -> None:
+    retry = Retry(initial=2, factor=3, maximum=timedelta(minutes=1), jitter=False)
+    assert [retry.delay(failures, 0.9) for failures in (0, 1, 2, 4, 5, 10**6)] == [2, 2, 6, 54, 60, 60]
+    assert Retry(initial=0).delay(10**6) == 0
+
+
+def test_jitter_shortens_a_delay_by_at_most_half() -> None:
+    assert [Retry().delay(4, random) for random in (0, 0.5, 1)] == [8, 6, 4]
+
+
+@pytest.mark.parametrize(
+    "name,value,error",
+    [
+        ("attempts", 0, ValueError),
+        ("attempts", True, TypeError),
+        ("factor", 0.5, ValueError),
+        ("initial", timedelta(seconds=-1), ValueError),
+        ("initial", "1", TypeError),
+        ("maximum", float("nan"), ValueError),
+        ("jitter", "no", TypeError),
+    ],
+)
+def test_invalid_retry_option_is_rejected(name: str, value: Any, error: type[Exception]) -> None:
+    with pytest.raises(error, match=name):
+        Retry(**{name: value})
