@@ -46,7 +46,7 @@ def is_shallow(value: Any) -> bool:
                 children = msgspec.structs.astuple(item)
             elif isinstance(item, Enum) and type(item.value) in _LEAVES:
                 continue
-            elif (fields := model_fields(kind)) is not None:
+            elif (fields := model_fields(item.__class__)) is not None:
                 children = [getattr(item, field.name, None) for field in fields]
             else:
                 return False

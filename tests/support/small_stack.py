@@ -81,5 +81,6 @@ if __name__ == "__main__":
     checks = [partial(assert_rejected, *case) for depth in (130, 250, 900, 2_000) for case in deep_values(depth)]
     threading.stack_size(STACK_BYTES)
     with ThreadPoolExecutor(1) as pool:
-        for check in [*checks, check_raw_json_and_the_limit]:
+        for check in checks:
             pool.submit(check).result()
+        pool.submit(check_raw_json_and_the_limit).result()
