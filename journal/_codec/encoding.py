@@ -13,7 +13,7 @@ import msgspec
 
 from journal._codec import types as codec_types
 from journal._codec.depth import TOO_DEEP
-from journal._codec.errors import Path, ValueRejectedError, format_path, key_path, rejected
+from journal._codec.errors import SECRET_PROBLEM, Path, ValueRejectedError, format_path, key_path, rejected
 from journal._limits import VALUE_DEPTH_MAX
 from journal.values import Cursor
 
@@ -29,6 +29,8 @@ class Encoder(msgspec.Struct, frozen=True):
     """The classes whose instances are stored with `CLASS_FIELD`."""
     by_alias: bool = True
     """Whether the fields of pydantic models are stored under their aliases."""
+    is_stored: bool = False
+    """Whether the result is stored, and so must not contain a secret. Other results are only compared or hashed."""
 
     def to_json(self, value: Any, path: Path = ()) -> Any:
         """Return the JSON form of a value, or raise `ValueRejectedError`. The value is not modified."""
@@ -103,11 +105,13 @@ class Encoder(msgspec.Struct, frozen=True):
         return self.to_json(replacement, path)
 
     def _check_contents(self, value: Any, path: Path) -> None:
-        """Check the depth of a value that pydantic may serialize in one call. See `journal._codec.depth`."""
+        """Check a value that pydantic may serialize in one call for secrets and for too many levels."""
         if len(path) > VALUE_DEPTH_MAX:
             raise ValueRejectedError(TOO_DEEP)
         if type(value) in codec_types.SCALARS:
             return
+        if self.is_stored and codec_types.is_secret(type(value)):
+            raise rejected(value, path, SECRET_PROBLEM)
         if getattr(type(value), "__pydantic_root_model__", False):
             self._check_contents(value.root, path)
         elif isinstance(value, Mapping):
@@ -126,7 +130,7 @@ class Encoder(msgspec.Struct, frozen=True):
         """Correct pydantic's output, which masks secrets, leaves sets unsorted and loses which fields were set."""
         if type(value) in codec_types.JSON_SCALARS:
             return dumped
-        if type(dumped) is str and codec_types.is_secret(value) and dumped in str(value):  # masked
+        if type(dumped) is str and codec_types.is_secret(type(value)) and dumped in str(value):  # masked
             secret = value.get_secret_value()
             return secret.decode() if isinstance(secret, bytes) else secret
         if getattr(value, "__pydantic_root_model__", False):

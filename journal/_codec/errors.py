@@ -10,6 +10,11 @@ from journal.errors import mask_credentials
 Path = tuple[object, ...]
 """The field names, map keys and indexes that lead to a part of a value. `None` stands for an undisclosed key."""
 
+SECRET_PROBLEM: Final = (
+    "would be stored in clear text; pass the secret in an argument that the effect names in exclude=, "  # noqa: S105 - a message
+    "or use a plain str to store it anyway"
+)
+
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_]{1,40}\d?")
 
 

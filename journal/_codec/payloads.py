@@ -23,7 +23,7 @@ from journal._codec.comparison import are_identical, check_preserved
 from journal._codec.decoding import ConverterBuilder, DecodeHook, mismatch
 from journal._codec.depth import check_json_depth, is_shallow
 from journal._codec.encoding import EncodeHook, Encoder, encode_json
-from journal._codec.errors import TypeMismatchError, ValueRejectedError
+from journal._codec.errors import SECRET_PROBLEM, TypeMismatchError, ValueRejectedError, format_path
 
 __all__ = ["DIGEST_BYTES", "Codec", "TypeCodec", "TypeMismatchError", "ValueRejectedError", "decode_json"]
 
@@ -52,11 +52,16 @@ _MARSHAL_TYPES: Final = (
 
 
 class Codec:
-    """A journal's serialization hooks, with a cache of the codecs for its declared types."""
+    """A journal's serialization hooks, with a cache of the codecs for its declared types.
 
-    def __init__(self, enc_hook: EncodeHook | None = None, dec_hook: DecodeHook | None = None) -> None:
+    With `readonly`, a type may contain pydantic's secret wrappers, so that the values which version 0.2 stored can be read.
+    """
+
+    def __init__(
+        self, enc_hook: EncodeHook | None = None, dec_hook: DecodeHook | None = None, *, readonly: bool = False
+    ) -> None:
         self._encoder = Encoder(enc_hook)
-        self._create = functools.partial(TypeCodec, enc_hook=enc_hook, dec_hook=dec_hook)
+        self._create = functools.partial(TypeCodec, enc_hook=enc_hook, dec_hook=dec_hook, readonly=readonly)
         self._cached = functools.lru_cache(codec_types.CACHED_TYPES_MAX)(self._create)
         self.json = self._create(Any)
 
@@ -103,8 +108,13 @@ class TypeCodec:
         is_native: Whether msgspec decodes the type without hooks, so that it can be part of a larger decoder.
     """
 
-    def __init__(self, annotation: Any, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None) -> None:
+    def __init__(
+        self, annotation: Any, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None, *, readonly: bool
+    ) -> None:
         parts = codec_types.native_parts(annotation)
+        if parts is None and not readonly and (secret := codec_types.find_secret(annotation, (), [])):
+            cls, path = secret
+            raise TypeError(f"its {cls.__name__} at {format_path(path)} {SECRET_PROBLEM}")
         builder = ConverterBuilder(enc_hook, dec_hook)
         self.type = annotation
         self.is_native = parts is not None
@@ -114,7 +124,7 @@ class TypeCodec:
         else:
             convert = builder.build(annotation)
             self._decode = lambda data: convert(decode_json(data), ())
-        self._encoder = Encoder(enc_hook, builder.named_classes)
+        self._encoder = Encoder(enc_hook, builder.named_classes, is_stored=True)
         # msgspec cannot sort sets without also sorting maps. It omits the defaults of a dataclass that it decoded.
         self._has_fast_path = parts is not None and not any(
             isinstance(part, inspect.SetType | inspect.FrozenSetType)

@@ -29,6 +29,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect
 
+from journal._codec.errors import Path
 from journal._imports import import_late
 
 JSON_SCALARS: Final = frozenset({types.NoneType, bool, int, float, str})
@@ -122,9 +123,34 @@ def pydantic_adapter(cls: Any) -> Any:
     return import_late("pydantic.type_adapter").TypeAdapter(cls)
 
 
-def is_secret(value: object) -> bool:
-    """Return whether a value is one of pydantic's secret wrappers."""
-    return hasattr(type(value), "get_secret_value") and is_pydantic(type(value))
+def is_secret(cls: Any) -> bool:
+    """Return whether a class is one of pydantic's secret wrappers, such as `SecretStr`."""
+    return hasattr(cls, "get_secret_value") and is_pydantic(cls)
+
+
+def find_secret(annotation: Any, path: Path, seen: list[Any]) -> tuple[type, Path] | None:
+    """Return the class and path of a secret wrapper in the stored parts of a type. `seen` collects the visited types."""
+    annotation, cls = unwrap(annotation), class_of(annotation)
+    if is_secret(cls):
+        return cls, path
+    if cls is Literal or annotation in seen:
+        return None
+    seen.append(annotation)
+    try:
+        hints = field_types(annotation)
+    except NameError:  # pydantic can resolve more names than `typing`. The values are checked too.
+        return None
+    if hints is not None:
+        excluded = {field.name for field in model_fields(cls) or () if field.is_excluded}
+        parts = [(hint, (*path, name)) for name, hint in hints.items() if name not in excluded]
+    elif cls in UNIONS:
+        parts = [(member, path) for member in get_args(annotation)]
+    else:
+        parts = [(argument, (*path, None)) for argument in get_args(annotation)]
+    for part, part_path in parts:
+        if found := find_secret(part, part_path, seen):
+            return found
+    return None
 
 
 def unwrap(annotation: Any) -> Any:

@@ -88,7 +88,7 @@ class Sparse(msgspec.Struct, frozen=True, omit_defaults=True):
 
 class Account(pydantic.BaseModel):
     user_id: int = pydantic.Field(default=0, alias="userId")
-    keys: dict[str, list[pydantic.SecretStr]] = {}
+    keys: dict[str, list[str]] = {}
     files: set[Path] = set()
     site: pydantic.HttpUrl | None = None
     balance: Decimal = Decimal(0)
@@ -160,7 +160,7 @@ def dump(annotation: Any, value: Any, codec: Codec = CODEC) -> tuple[bytes, Any]
         (Asymmetric, Asymmetric.model_validate({"in": "a"})),
         (Message | Fee, Message.model_validate({"usage": {"tokens": 1}})),
         (Numbers | Fee, Numbers([1])),
-        (Box[pydantic.SecretBytes], Box(pydantic.SecretBytes(b"a"))),
+        (Box[pydantic.HttpUrl], Box(pydantic.HttpUrl("https://a.example/"))),
         (Positive, Positive(1)),
         (Annotated[int, []], 1),
     ],
