@@ -7,11 +7,13 @@ import getpass
 import json
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Annotated, Any, TextIO
 
 import structlog
 import typer
 
+from journal import _platform
 from journal.admin import Admin
 from journal.cli.common import JSON_ERRORS, JournalPath, fail, open_journal
 
@@ -39,27 +41,45 @@ Position = Annotated[
     typer.Option("--at", metavar="POSITION", help="Fail unless the position from `journal show` is still current."),
 ]
 LogFile = Annotated[
-    typer.FileTextWrite | None,
-    typer.Option("--log", metavar="FILE", mode="a", help="Append the log events to this file, for `journal audit`."),
+    Path | None,
+    typer.Option(
+        "--log", metavar="FILE", readable=False, help="Append the log events to this file, for `journal audit`."
+    ),
 ]
 
 
 @contextlib.contextmanager
-def open_admin(path: JournalPath, log: TextIO | None, *, readonly: bool = False) -> Iterator[Admin]:
-    """Open a journal for changes, and write its events to `log` as JSON lines."""
+def open_admin(
+    path: JournalPath, log: Path | None, *, readonly: bool = False, default_log: TextIO | None = None
+) -> Iterator[Admin]:
+    """Open a journal for changes. Append its events as JSON lines to the file `log`, or else to `default_log`."""
     processors: list[Any] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso"),
         structlog.processors.JSONRenderer(),
     ]
-    logger = log and structlog.wrap_logger(structlog.WriteLogger(log), processors=processors)
-    with open_journal(path, readonly=readonly, logger=logger) as j:
-        yield Admin(j)
-    if log is not None:
+    with contextlib.ExitStack() as stack:
+        output = default_log
+        if log is not None:
+            output = stack.enter_context(_open_log(log))
+        logger = output and structlog.wrap_logger(structlog.WriteLogger(output), processors=processors)
+        yield Admin(stack.enter_context(open_journal(path, readonly=readonly, logger=logger)))
+
+
+@contextlib.contextmanager
+def _open_log(path: Path) -> Iterator[TextIO]:
+    """Open a file for appending. A new file gets mode 0600, because log events have keys and error texts."""
+    try:
+        file = open(path, "a", encoding="utf-8", opener=_platform.open_file)  # noqa: SIM115 - closed below
+    except OSError as error:
+        fail(f"cannot open {path}: {error.strerror}; pass another file to --log")
+    try:
+        yield file
+    finally:
         try:
-            log.flush()
+            file.close()
         except OSError as error:  # The journal suppresses errors from its logger.
-            fail(f"the change was recorded, but writing to {log.name} failed: {error}")
+            fail(f"the change was recorded, but writing to {path} failed: {error}")
 
 
 def confirm(question: str) -> None:

@@ -1,6 +1,7 @@
 """The options and output of `journal demo`."""
 
 import contextlib
+import os
 import random
 import signal
 import sys
@@ -92,7 +93,7 @@ def demo(
                 fail(f"{j.path} already has records; pass a new or empty journal to --journal")
     unique = len({delivery.delivery for delivery in deliveries})
     setup = {"seed": seed, "kills": kills, "deliveries": len(deliveries), "unique": unique}
-    with _directory(keep) as directory, _signals():
+    with _private_files(), _directory(keep) as directory, _signals():
         if not as_json:
             print(_INTRODUCTION.format_map(setup), flush=True)
         trials = [
@@ -137,6 +138,16 @@ def _progress(*, deliveries: int, kills: int) -> Iterator[Callable[[Trial], None
     with Progress(*columns, console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
         tasks = {service: bars.add_task(service, total=deliveries, kills=0) for service in SERVICES}
         yield lambda trial: bars.update(tasks[trial.service], completed=trial.acknowledged, kills=trial.kills)
+
+
+@contextlib.contextmanager
+def _private_files() -> Iterator[None]:
+    """Give the files of the demo and of its subprocesses mode 0600. They hold the payloads from `--input`."""
+    original = os.umask(0o077)
+    try:
+        yield
+    finally:
+        os.umask(original)
 
 
 @contextlib.contextmanager
