@@ -21,7 +21,7 @@ import sys
 import time
 import warnings
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 T = TypeVar("T")
@@ -335,19 +335,25 @@ def mount_of(path: str) -> Mount:
         return found
 
 
-def _mounts() -> Iterator[tuple[str, str, str, str]]:
-    """Yield the mount point, device, type and options of each file system."""
+def _mounts() -> list[tuple[str, str, str, str]]:
+    """Return the mount point, device, type and options of each file system."""
     if sys.platform == "darwin":
         # The options are omitted because /Users appears to be on the read-only system volume.
-        for mount in psutil.disk_partitions(all=True):
-            yield mount.mountpoint, "", mount.fstype, ""
+        return [(mount.mountpoint, "", mount.fstype, "") for mount in psutil.disk_partitions(all=True)]
     else:
-        for line in _read_proc("self/mountinfo").split("\n")[:-1]:
-            fields, _, rest = line.partition(" - ")
-            _, _, device, _, point, *_ = fields.split(" ")
-            major, minor = map(int, device.split(":"))
-            kind, *_, options = rest.split()
-            yield point.replace("\\040", " "), f"{major:02x}:{minor:02x}", kind, options
+        return _parse_mounts(_read_proc("self/mountinfo"))
+
+
+@lru_cache(1)  # Opening a journal reads the table three times, and it rarely changes.
+def _parse_mounts(table: str) -> list[tuple[str, str, str, str]]:
+    mounts = []
+    for line in table.split("\n")[:-1]:
+        fields, _, rest = line.partition(" - ")
+        _, _, device, _, point, *_ = fields.split(" ")
+        major, minor = map(int, device.split(":"))
+        kind, *_, options = rest.split()
+        mounts.append((point.replace("\\040", " "), f"{major:02x}:{minor:02x}", kind, options))
+    return mounts
 
 
 def open_file(path: str, flags: int) -> int:
