@@ -9,7 +9,6 @@ import tempfile
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
-import hypothesis
 import pytest
 
 pytest_plugins = ["journal.testing.plugin", "tests.support.postgres", "tests.support.mailer"]
@@ -34,11 +33,6 @@ OPTIONAL_REQUIREMENTS = {
     "root",
     "strace",
 }
-
-hypothesis.settings.register_profile("dev", deadline=None, print_blob=True)
-hypothesis.settings.register_profile("ci", deadline=None, print_blob=True, derandomize=True, database=None)
-hypothesis.settings.register_profile("long", deadline=None, print_blob=True, max_examples=20_000)
-hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "dev")
 
 
 @pytest.fixture
@@ -101,11 +95,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         config.hook.pytest_deselected(items=default)
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_finish() -> None:
-    """Exclude the collected tests from garbage collection, so that tests that call `gc.collect()` stay fast."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from the collected tests, so that collection and `gc.collect()` stay fast."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+        gc.collect()
+        gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,12 +1,19 @@
 """Fixtures for the fault tests."""
 
+import os
 import pathlib
 from collections.abc import Iterator
 
+import hypothesis
 import pytest
 
 from tests.faults.crash.support.processes import ForkServer, Processes
 from tests.faults.crash.support.service import Workspace
+
+hypothesis.settings.register_profile("dev", deadline=None, print_blob=True)
+hypothesis.settings.register_profile("ci", deadline=None, print_blob=True, derandomize=True, database=None)
+hypothesis.settings.register_profile("long", deadline=None, print_blob=True, max_examples=20_000)
+hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "dev")
 
 
 @pytest.fixture(scope="session")

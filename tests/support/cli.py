@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 import structlog
+import typer.main
+import typer.testing
 from typer.testing import CliRunner, Result
 
 import journal
 from journal.cli.app import app
+
+# `CliRunner` builds the parsers of all commands for each call, which takes far longer than most commands.
+typer.testing._get_command = functools.cache(typer.main.get_command)  # type: ignore[attr-defined]  # private
 
 TUPLE_LIKE_KEY = '["mail",1]'
 
