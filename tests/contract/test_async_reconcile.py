@@ -302,3 +302,21 @@ def test_sync_api_rejects_coroutine_functions(path: Path) -> None:
             assert await a.head() == 0
 
     run_async(main())
+
+
+@each_style
+def test_intents_are_called_once_for_each_operation_in_order(path: Path, style: str) -> None:
+    planned: list[int] = []
+
+    def intents(committed: Committed) -> list[Intent]:
+        planned.append(committed.operation)
+        return [Intent(committed.effect_key("mail"), lambda: "sent")]
+
+    async def main() -> None:
+        async with journal.open_async(path) as j:
+            await j.append_all("orders", [(str(number), number) for number in range(5)])
+            assert (await j.recover(intents=styled(style, intents))).ran == 5
+
+    asyncio.run(main())
+
+    assert planned == [0, 1, 2, 3, 4]
