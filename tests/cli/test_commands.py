@@ -380,6 +380,7 @@ def test_missing_journal_is_reported_and_not_created(tmp_path: Path, command: st
     assert list(tmp_path.rglob("*")) == [directory] * exists
 
 
+@pytest.mark.slow
 def test_verify_exits_with_1_on_corruption(path: Path) -> None:
     assert run("verify", path).stdout == "no problems found\n"
     data = (path / "data.mdb").read_bytes()

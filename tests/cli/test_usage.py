@@ -75,6 +75,7 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
     assert (result.exit_code, result.stdout) == (0, "1.2.3\n")
 
 
+@pytest.mark.slow
 def test_every_command_has_help() -> None:
     commands = [command.name for command in app.registered_commands]
 

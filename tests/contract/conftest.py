@@ -68,19 +68,29 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("path", [pytest.param("lmdb", id=pytest.HIDDEN_PARAM), postgres], indirect=True)
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run each case on PostgreSQL through only one of the two APIs, which halves the cost."""
+    """Halve the cost of the cases that exist for both APIs, by giving each case a preferred API.
 
-    def is_kept(item: pytest.Item) -> bool:
+    On PostgreSQL, a case runs only through that API. On LMDB, if a test has several cases, the other API is left to the
+    slow tests.
+    """
+    kept = []
+    for item in items:
         parameters = item.callspec.params if hasattr(item, "callspec") else {}
         api = parameters.get("facade") or parameters.get("deploy")
-        if parameters.get("path") != "postgres" or api is None:
-            return True
-        if item.get_closest_marker("cursor_checked_at_call"):
-            return bool(api == "sync")
-        return bool(api == ("sync", "async")[zlib.crc32(item.name.replace("async", "sync").encode()) % 2])
+        if api is not None and parameters.get("path") == "postgres":
+            if api != ("sync" if item.get_closest_marker("cursor_checked_at_call") else preferred_api(item)):
+                continue
+        elif "facade" in parameters and parameters.keys() - {"facade", "path"} and api != preferred_api(item):
+            item.add_marker(pytest.mark.slow)
+        kept.append(item)
+    items[:] = kept
 
-    items[:] = filter(is_kept, items)
+
+def preferred_api(item: pytest.Item) -> str:
+    """Return "sync" or "async". The answer is the same in every run, and for both variants of a case."""
+    return ("sync", "async")[zlib.crc32(item.name.replace("async", "sync").encode()) % 2]
 
 
 @pytest.fixture

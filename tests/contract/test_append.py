@@ -411,6 +411,7 @@ def test_tagged_union_round_trips(open_journal: Callable[..., Journal]) -> None:
     assert [c.operation for c in j.read()] == [Opened("ann"), Closed("done")]
 
 
+@pytest.mark.slow
 def test_operation_under_16_mib_is_stored(j: Journal) -> None:
     large = "x" * (16 * 1024 * 1024 - 1024)
 

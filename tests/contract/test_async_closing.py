@@ -317,6 +317,7 @@ def other() -> Any:
     other_loop.close()
 
 
+@pytest.mark.slow
 def test_two_loops_share_one_handle(path: Path, other: OtherLoop) -> None:
 
     async def use(a: AsyncJournal, name: str) -> list[Any]:

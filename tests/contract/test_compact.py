@@ -718,6 +718,7 @@ def test_earlier_epochs_do_not_block_compaction(j: Journal) -> None:
     assert_verifies(j)
 
 
+@pytest.mark.slow
 def test_reset_during_read_continues_in_new_epoch(j: Journal) -> None:
     fill(j, 300)
     reader = iter(j.read("s"))
@@ -766,6 +767,7 @@ def test_compact_and_reset_are_logged_once(open_journal: Callable[..., Journal])
     assert reset.values == {"journal_id": j.journal_id, "position": 7, "stream": "s", "epoch": 2, "kind": "reset"}
 
 
+@pytest.mark.slow
 def test_concurrent_compactions_reach_highest_floor(j: Journal) -> None:
     fill(j, 200, "a")
     fill(j, 200, "b")

@@ -350,6 +350,7 @@ def test_concurrent_retries_of_failed_effect_run_once(j: Journal) -> None:
     assert run.count == 1
 
 
+@pytest.mark.slow
 def test_contended_keys_each_run_once(j: Journal) -> None:
     runs = {("k", index): Stub(index) for index in range(40)}
 
@@ -364,6 +365,7 @@ def test_contended_keys_each_run_once(j: Journal) -> None:
     assert positions == list(range(1, 81))
 
 
+@pytest.mark.slow
 def test_concurrent_appends_have_no_gap(j: Journal) -> None:
 
     def work() -> list[int]:

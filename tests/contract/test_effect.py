@@ -491,6 +491,7 @@ def test_reconcile_timeout_must_be_positive_and_finite(j: Journal, timeout: floa
     assert (j.head(), run.count) == (head, 0)
 
 
+@pytest.mark.slow
 def test_huge_or_unprintable_exception_is_recorded(j: Journal) -> None:
 
     class UnprintableError(Exception):

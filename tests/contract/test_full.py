@@ -18,6 +18,7 @@ pytestmark = pytest.mark.lmdb
 MIB = 1024 * 1024
 
 
+@pytest.mark.slow
 def test_reads_succeed_while_map_grows(open_journal: Callable[..., Journal]) -> None:
     j = open_journal(map_size=MIB)
     accept(j, "k", "m-1")
@@ -104,6 +105,7 @@ def test_outcome_is_recorded_if_journal_fills_during_run(small: Journal) -> None
     assert small.effect("k", run=unused(), reconcile=unused()) == outcome
 
 
+@pytest.mark.slow
 def test_open_effects_of_a_full_journal_can_be_settled(small: Journal) -> None:
     keys = [("k", index) for index in range(20)]
     for key in keys:
@@ -197,6 +199,7 @@ def test_large_outcomes_are_recorded_despite_fragmentation(open_journal: Callabl
     assert j.unfinished() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["compact", "prune_effects"])
 def test_freed_space_is_usable_immediately(open_journal: Callable[..., Journal], method: str) -> None:
     """LMDB normally reuses freed pages only two commits later."""

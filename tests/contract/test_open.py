@@ -331,6 +331,7 @@ def test_only_one_concurrent_open_succeeds(open_journal: Callable[..., Journal],
     assert open_journal().head() == 1
 
 
+@pytest.mark.slow
 def test_open_iterators_do_not_block_writes(j: Journal) -> None:
     j.append_all("s", [(str(index), index) for index in range(3)])
     readers = [iter(j.read()) for _ in range(500)]

@@ -84,6 +84,7 @@ def test_cutoff_is_exclusive_and_uses_last_event(j: Journal, clock: Clock) -> No
     assert j.prune_effects(settled_before=settled + 1) == 1
 
 
+@pytest.mark.slow
 def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
     for number in range(5):
         j.append("s", number, op_id=str(number))

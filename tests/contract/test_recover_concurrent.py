@@ -190,6 +190,7 @@ def test_intents_is_called_serially_in_log_order(j: Journal, facade: Facade) -> 
     assert wrong == []
 
 
+@pytest.mark.slow
 def test_result_matches_sequential_recovery(j: Journal, open_journal: Any, tmp_path: Any) -> None:
     names = ("new", "accepted", "open", "absent", "uncertain", "becomes uncertain", "failed", "often")
 

@@ -101,6 +101,7 @@ def test_exception_from_intents_names_its_operation(j: Journal, intents: Any) ->
         j.recover(intents=intents)
 
 
+@pytest.mark.slow
 def test_commits_are_shared_across_pages_and_settled_effects(j: Journal) -> None:
     j.append_all("orders", [(str(n), n) for n in range(300)])
     accept(j, "before")
@@ -110,3 +111,14 @@ def test_commits_are_shared_across_pages_and_settled_effects(j: Journal) -> None
     settled = j.recover(intents=lambda c: [Intent(key, Stub("id"), unused()) for key in ("before", c.op_id, "after")])
 
     assert (settled.ran, j.stats().commits - before) == (301, 302)
+
+
+def test_cleared_effect_runs_again_after_an_effect_of_the_same_operation(j: Journal) -> None:
+    j.append("orders", 1, op_id="1")
+    j.run_effect("mail", lambda: "first")
+    j.clear_effect("mail", reason="it came back")
+
+    settled = j.recover(intents=lambda _: [Intent("charge", lambda: "paid"), Intent("mail", lambda: "second")])
+
+    assert (settled.stopped, settled.ran) == (None, 2)
+    assert j.run_effect("mail", lambda: "third") == "second"

@@ -39,6 +39,7 @@ def contents(j: Journal) -> list[Any]:
     return [list(j.read()), list(j.effects()), j.step("step", unused()), j.cursor("c"), j.head(), j.streams()]
 
 
+@pytest.mark.slow
 def test_replacement_preserves_all_data(j: Journal, open_journal: Open, replace_file: Callable[[Journal], Any]) -> None:
     fill(j)
     before = contents(j)

@@ -236,6 +236,7 @@ def test_huge_or_unprintable_exception_is_recorded(j: Journal) -> None:
         assert phases(j, f"k{index}") == ["intent", "failed"]
 
 
+@pytest.mark.slow
 def test_result_under_16_mib_is_stored(j: Journal) -> None:
     large = "x" * (16 * 1024 * 1024 - 1024)
 

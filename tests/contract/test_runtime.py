@@ -100,6 +100,7 @@ def test_engine_does_not_inspect_frames() -> None:
     assert [path for path in sources if re.search(rb"_current_frames|_getframe|tb_frame", path.read_bytes())] == []
 
 
+@pytest.mark.slow
 def test_no_wakeup_is_lost_under_contention(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Wakeup.wait, "__defaults__", (2 * TIMEOUT_SECONDS,))  # The usual timeout would hide the loss.
     interval = sys.getswitchinterval()

@@ -125,6 +125,7 @@ def test_concurrent_calls_share_the_error_of_the_body(j: Journal) -> None:
     assert body.count == 1
 
 
+@pytest.mark.slow
 def test_result_under_16_mib_is_stored(j: Journal) -> None:
     large = "x" * (16 * 1024 * 1024 - 1024)
 

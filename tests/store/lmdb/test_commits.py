@@ -154,6 +154,7 @@ def test_reserve_occupies_real_disk_space(
     assert (path / "lock.mdb").stat().st_blocks * 512 >= (path / "lock.mdb").stat().st_size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [pytest.param(KeyboardInterrupt, marks=pytest.mark.slow), TimeoutError])
 @pytest.mark.parametrize(
     "module",
@@ -190,6 +191,7 @@ def test_results_are_accurate_after_an_interrupt_at_any_line(
     assert BackgroundCall(lambda: interrupt_each_line(module, run, error)).result()
 
 
+@pytest.mark.slow
 def test_busy_readers_do_not_starve_aborts_or_map_growth(store: LmdbStore) -> None:
     commit(store, step("a"))
     done = threading.Event()

@@ -47,6 +47,7 @@ def findings(open_store: OpenStore) -> list[tuple[str, int | None]]:
         return [(finding.table, finding.position) for finding in store.verify()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset, mask", [(0, 0xFF), (0, 0x10), (0, 1), (1, 0x80), (7, 1), (12, 0xFF), (-1, 1)])
 def test_flipped_byte_is_detected_and_never_hides_a_row(golden: Path, offset: int, mask: int) -> None:
     file, rows = golden / "data.mdb", read_rows(golden)
@@ -126,6 +127,7 @@ def test_corrupt_stream_index_never_skips_operations(golden: Path, open_store: O
         store.last_operation("reset-é", store.head())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["missing", "wrong position", "checksum"])
 def test_bad_index_row_is_located_and_rebuilt(golden: Path, open_store: OpenStore, fault: str) -> None:
     original = read_rows(golden)

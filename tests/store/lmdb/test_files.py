@@ -173,6 +173,7 @@ def test_restore_rejects_a_source_that_keeps_changing(
         journal.restore(path, path.parent / "copy")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exists", [False, True])
 def test_interrupted_backup_leaves_a_complete_copy_or_nothing(
     store: LmdbStore, tmp_path: Path, open_store: OpenStore, exists: bool
@@ -194,6 +195,7 @@ def test_interrupted_backup_leaves_a_complete_copy_or_nothing(
     assert BackgroundCall(lambda: interrupt_each_line(backup, run)).result()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", [store_module, vacuum, pytest.param(environment, marks=pytest.mark.slow)])
 def test_interrupted_open_vacuum_or_close_leaves_no_lock(open_store: OpenStore, path: Path, module: ModuleType) -> None:
     open_store().close()

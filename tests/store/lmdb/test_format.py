@@ -83,6 +83,7 @@ def test_unreleased_format_is_rejected_untouched(path: Path, tmp_path: Path, ver
     assert {file.name: file.read_bytes() for file in path.iterdir()} == {"data.mdb": (source / "data.mdb").read_bytes()}
 
 
+@pytest.mark.slow
 def test_effect_takes_at_most_450_bytes(path: Path) -> None:
     generator = random.Random(0)
     with journal.open(path) as j:

@@ -95,6 +95,7 @@ def test_reader_slots_of_a_dead_process_are_reclaimed(path: Path, then: str) -> 
         assert j.head() == (1 if then == "open" else 0)
 
 
+@pytest.mark.slow
 def test_reader_slots_of_a_live_process_are_kept(store: LmdbStore, path: Path) -> None:
     readers = [store._environment.lmdb.begin() for _ in range(environment.READERS_MAX)]
     code = f"import journal; journal.open({str(path)!r}, wait_timeout=0.01)"
