@@ -28,7 +28,10 @@ _DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
 def is_shallow(value: Any) -> bool:
     """Return true only if a value is within the depth limit. Return false if it has a class that is not known here."""
-    if type(value) is dict and _LEAVES.issuperset(map(type, value.values())):  # halves the cost for a flat operation
+    # Most operations are flat, and these two shortcuts halve the cost for them.
+    if type(value) is dict and _LEAVES.issuperset(map(type, value.values())):
+        return True
+    if isinstance(value, msgspec.Struct) and _LEAVES.issuperset(map(type, msgspec.structs.astuple(value))):
         return True
     # The search is depth first, so that a cycle reaches the limit at once.
     pending: list[tuple[Iterable[Any], int]] = [((value,), 1)]
