@@ -83,5 +83,6 @@ if __name__ == "__main__":
     ]
     threading.stack_size(STACK_BYTES)
     with ThreadPoolExecutor(1) as pool:
-        for check in [*checks, check_raw_json_and_the_limit]:
+        for check in checks:
             pool.submit(check).result()
+        pool.submit(check_raw_json_and_the_limit).result()
