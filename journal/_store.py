@@ -223,9 +223,16 @@ class Decision(msgspec.Struct, frozen=True):
     `decide` is pure and may be called again. It sees earlier writes of the same commit. Its second argument is a cache
     that it shares with the other decisions of that commit, and that is discarded if the commit is not completed.
     The result of `head` is only a lower bound: unrelated records may be appended before the write.
+
+    Attributes:
+        decide: Computes the write.
+        prefetch: The number of reads, from the first, that a remote store may send together with those of other
+            decisions. To find them, it calls `decide` ahead of time and interrupts it at a read, so `decide` must not
+            call a user's function before these reads.
     """
 
     decide: Callable[[Reader, dict[Any, Any]], Write]
+    prefetch: int = 1
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
@@ -308,6 +315,7 @@ class Store(Reader, Protocol):
         """Return a reader that may see commits before they are durable, which saves a remote store a flush.
 
         Each read adds the state that it saw to `basis`. Use the results only to choose a write with that basis.
+        A basis covers the records of the log. A write that depends on a data row must also guard that row.
         """
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:

@@ -33,6 +33,7 @@ from journal._store import (
     PRUNED,
     STEPS,
     STREAMS,
+    Basis,
     Conflict,
     Decision,
     Pending,
@@ -164,6 +165,35 @@ def test_batch_has_the_same_results_as_separate_commits(store: Store) -> None:
         assert commit(store, *writes) == [commit(separate._store, write)[0] for write in writes]
         for table in (CURSORS, OPEN, STREAMS):
             assert list(scan_all(store, table)) == list(scan_all(separate._store, table))
+
+
+def test_conflicts_leave_no_gaps_in_positions_or_sequences(store: Store) -> None:
+    commit(store, Write(records=[event(INTENT)]))
+    absent, taken = {EFFECTS + KEY: 0}, {EFFECTS + KEY: 0, OPEN + KEY: 0}
+    appends = [(taken, "a"), (absent, "b"), (absent, "a"), (taken, "c"), (absent, "b"), (taken, "a")]
+
+    results = commit(store, *[Write(guards, [operation(name, str(n))]) for n, (guards, name) in enumerate(appends)])
+
+    conflict = Conflict([None, Row(OPEN + KEY, 1, event(INTENT))])
+    places = [result if type(result) is Conflict else (result.position, result.sequence) for result in results]
+    assert places == [conflict, (2, 1), (3, 1), conflict, (4, 2), conflict]
+    assert [(row.key[1:], row.position, row.value[-1]) for row in scan_all(store, STREAMS)] == [
+        (b"a", 3, 1),
+        (b"b", 4, 2),
+    ]
+
+
+def test_write_with_the_basis_of_unconfirmed_reads_is_applied(store: Store) -> None:
+    basis: Basis = set()
+    reader = store.unconfirmed(basis)
+    assert reader.head() == 0
+    commit(store, Write(records=[event(INTENT)]))
+    assert reader.get([OPEN + KEY]) == store.get([OPEN + KEY])
+    commit(store, Write(records=[operation("a", "1")]))
+
+    (receipt,) = commit(store, Write(records=[operation("a", "2")], basis=basis))
+
+    assert receipt.position == 3
 
 
 def test_decisions_see_earlier_writes(store: Store) -> None:

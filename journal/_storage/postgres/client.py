@@ -28,6 +28,8 @@ REPLY_SECONDS: Final = 5
 """The minimum timeout of a connection attempt or a statement, even with `wait_timeout=0`."""
 MAINTENANCE_SECONDS: Final = 3_600
 """The limit for a statement that reads a whole table."""
+LOCAL_SETTINGS: Final = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL bytea_output = hex;"
+"""Overrides the defaults for one transaction. The default search path can hold other roles' functions."""
 _PAUSE_SECONDS_MAX: Final = 0.5
 """The longest pause between retries, and so the longest delay after the server has come back."""
 
@@ -72,7 +74,8 @@ class Connection:
     def execute(self, sql: str, parameters: Sequence[bytes] | None = (), seconds: float = MAINTENANCE_SECONDS) -> bytes:
         """Run `sql`, and return the first column of its first row in binary, or `b""`.
 
-        `parameters` are in text format. If they are `None`, `sql` may contain several statements.
+        `parameters` are in binary format. If they are `None`, `sql` may contain several statements, and the result is
+        in text format.
         """
         pgconn, deadline, result = self._pgconn, time.monotonic() + seconds, None
         self._notices.clear()
@@ -80,7 +83,7 @@ class Connection:
             if parameters is None:
                 pgconn.send_query(sql.encode())
             else:
-                pgconn.send_query_params(sql.encode(), parameters, result_format=1)
+                pgconn.send_query_params(sql.encode(), parameters, param_formats=[1] * len(parameters), result_format=1)
             while pgconn.flush():
                 self._receive(deadline, is_sending=True)
             while True:
@@ -192,9 +195,11 @@ class Client:
         with self.public_errors():
             return self.retry(lambda limit: self.execute(sql, parameters, MAINTENANCE_SECONDS if is_long else limit))
 
-    def select(self, sql: str, *parameters: bytes, is_long: bool = False) -> list[Any]:
-        """Return the rows of a query as dictionaries of JSON values."""
-        rows = self.call(f"SELECT json_agg(q) FROM ({sql}) AS q", *parameters, is_long=is_long)
+    def select(self, sql: str, *, is_long: bool = False) -> list[Any]:
+        """Return the rows of a query as dictionaries of JSON values. Unqualified names refer to built-in objects."""
+        script = f"{LOCAL_SETTINGS} SELECT json_agg(q) FROM ({sql}) AS q"
+        with self.public_errors():
+            rows = self.retry(lambda limit: self.execute(script, None, MAINTENANCE_SECONDS if is_long else limit))
         return msgspec.json.decode(rows or b"[]", type=list)
 
     @contextlib.contextmanager

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
 from journal._storage.postgres import owners, schema
+from journal._storage.postgres.binary import pack_bigint, to_jsonb
 from journal._storage.postgres.client import LOCK_TIMEOUT, MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
-from journal._storage.postgres.format import bytea, log_columns, to_json
+from journal._storage.postgres.format import log_columns, to_hex
 from journal._storage.postgres.session import ServerSession
 from journal._storage.postgres.snapshot import Snapshot, SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
@@ -84,14 +85,16 @@ class PostgresEndpoint:
         expected = sha256(b"".join(pack_u64(position) + link + body for position, _, body, link in items)).digest()
         if (
             page
-            and self._client.call("SELECT :schema.hash_log_v1($1, $2)", to_json(after), to_json(through), is_long=True)
+            and self._client.call(
+                "SELECT :schema.hash_log_v2($1, $2)", pack_bigint(after), pack_bigint(through), is_long=True
+            )
             == expected
         ):
             return
         records = [
             {
                 "position": position,
-                "digest": bytea(link),
+                "digest": to_hex(link),
                 "sequence": record.sequence if isinstance(record, OperationRecord) else None,
                 **log_columns(record, body),
             }
@@ -105,15 +108,15 @@ class PostgresEndpoint:
     def put_rows(self, rows: list[Row]) -> None:
         self._owners.update(row.record.owner for row in rows if row.key[:1] in (OPEN, CLAIMS))
         puts = [
-            {"key": bytea(row.key), "position": row.position, "value": None if row.record else bytea(row.value)}
+            {"key": to_hex(row.key), "position": row.position, "value": None if row.record else to_hex(row.value)}
             for row in rows
         ]
         self._step("put_rows", puts=puts)
 
     def _step(self, name: str, mark: MoveRow | None = None, **fields: Any) -> None:
-        request = to_json({"name": name, "copier": self._copier, "mark": mark and bytea(encode(mark)), **fields})
+        request = to_jsonb({"name": name, "copier": self._copier, "mark": mark and to_hex(encode(mark)), **fields})
         try:
-            self._client.execute("CALL :schema.move_v1($1)", [request], MAINTENANCE_SECONDS)
+            self._client.execute("CALL :schema.move_v2($1)", [request], MAINTENANCE_SECONDS)
         except StatementError as error:
             if error.code == "JR010":
                 raise transfer.occupied(self.location) from None

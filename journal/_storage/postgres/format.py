@@ -1,4 +1,4 @@
-"""Converts records and writes to the JSON that the SQL routines take, and their replies to rows."""
+"""Converts records to the columns of the log table, and the replies of the SQL routines to rows."""
 
 from __future__ import annotations
 
@@ -9,74 +9,54 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, key_text
-from journal._records import (
-    PRECEDING,
-    EffectEntry,
-    LogRecord,
-    OperationRecord,
-    PrunedRecord,
-    ResetRecord,
-    StepRecord,
-    kind_of,
-)
-from journal._store import MISSING, STREAMS, Row, Write, chained_fields, encode, index_keys, pack_u64
+from journal._records import EffectEntry, LogRecord, OperationRecord, StepRecord, kind_of
+from journal._store import MISSING, Row, index_keys
 
 PackedRow = tuple[bytes, int, bytes | None, int | None, int | None, bytes | None]
 """A row as the SQL function `pack_row` returns it: `(key, position, value, sequence, checksum, encoded record)`."""
 
-to_json: Final = msgspec.json.Encoder().encode
 unpack: Final = msgspec.msgpack.Decoder().decode
 _decode_body: Final = msgspec.msgpack.Decoder(LogRecord).decode
 
 
-def bytea(data: bytes) -> str:
-    """Return bytes in PostgreSQL's text format."""
+def to_hex(data: bytes) -> str:
+    """Return bytes in PostgreSQL's text format, for use in JSON."""
     return "\\x" + data.hex()
 
 
-def log_columns(record: LogRecord, body: bytes | None = None) -> dict[str, Any]:
-    """Return a record's columns in `log`, apart from position, sequence and digest."""
-    body = body or encode(record)
-    columns = {"at": record.at, "kind": kind_of(record), "checksum": crc32(body), "body": bytea(body)}
-    if isinstance(record, OperationRecord):
-        columns["stream"] = bytea(record.stream.encode())
-    elif isinstance(record, (EffectEntry, StepRecord)):
-        columns["key"] = bytea(key_text(decode_key(record.key)).encode())
-        if isinstance(record, EffectEntry):
-            columns["phase"] = record.phase.label
-    return columns
+def to_literal(data: bytes) -> str:
+    """Return an SQL expression that does not depend on `standard_conforming_strings`."""
+    return f"decode('{data.hex()}', 'hex')"
 
 
-def encode_write(write: Write) -> tuple[dict[str, Any], list[bytes]]:
-    """Return the fields of the SQL type `write`, and the keys of the rows that it changes."""
-    fields: dict[str, Any] = {}
-    changes: dict[bytes, dict[str, Any] | None] = {}
-    for key, value in write.rows:
-        changes[key] = None if value is None else {"before_head": 0, "value": bytea(value)}
-    for index, record in enumerate(write.records):
-        columns, place = log_columns(record), {"before_head": len(write.records) - index - 1}
-        fields.setdefault("records", []).append(columns)
-        if isinstance(record, OperationRecord):
-            columns["digest"] = bytea(chained_fields(record))
-            changes[key := STREAMS + record.stream.encode()] = place
-            fields["sequence_key"] = bytea(key)
-        elif isinstance(record, ResetRecord):
-            changes[STREAMS + record.stream.encode()] = {**place, "value": bytea(pack_u64(0))}
-        elif getattr(record, "previous", 0) == PRECEDING:
-            changes.update(dict.fromkeys(index_keys(write.records[index - 1])))
-        for key in index_keys(record):
-            changes[key] = place
-    for position, record in write.rewrites:
-        fields.setdefault("rewrites", []).append({"position": position, **log_columns(record)})
-        if isinstance(record, PrunedRecord):
-            changes.update({key: {"position": position} for key in index_keys(record)})
-    for key, change in changes.items():
-        if change is None:
-            fields.setdefault("deletes", []).append(bytea(key))
-        else:
-            fields.setdefault("puts", []).append({"key": bytea(key), **change})
-    fields["guard_keys"], fields["guard_positions"] = list(map(bytea, write.guards)), list(write.guards.values())
-    return fields, list(changes)
+def from_hex(value: str) -> bytes:
+    """Decode the result of `to_hex`."""
+    return bytes.fromhex(value.removeprefix("\\x"))
+
+
+def describe(record: LogRecord) -> tuple[str | None, bytes | None, bytes | None]:
+    """Return a record's columns `(phase, stream, key)`."""
+    if type(record) is EffectEntry:
+        return record.phase.label, None, key_text(decode_key(record.key)).encode()
+    if type(record) is StepRecord:
+        return None, None, key_text(decode_key(record.key)).encode()
+    if type(record) is OperationRecord:
+        return None, record.stream.encode(), None
+    return None, None, None
+
+
+def log_columns(record: LogRecord, body: bytes) -> dict[str, Any]:
+    """Return a record's columns as JSON values, apart from position, sequence and digest."""
+    phase, stream, key = describe(record)
+    return {
+        "at": record.at,
+        "checksum": crc32(body),
+        "kind": kind_of(record),
+        "phase": phase,
+        "stream": None if stream is None else to_hex(stream),
+        "key": None if key is None else to_hex(key),
+        "body": to_hex(body),
+    }
 
 
 def load_row(packed: PackedRow) -> Row:

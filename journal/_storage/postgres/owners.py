@@ -12,8 +12,8 @@ from typing import Any, Final
 import msgspec
 
 from journal import _platform
+from journal._storage.postgres.binary import to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client
-from journal._storage.postgres.format import to_json
 from journal._storage.postgres.session import MANAGE
 
 HEARTBEAT_SECONDS: Final = 5.0
@@ -39,7 +39,7 @@ class Heartbeat:
         self._client = client
         pid = os.getpid()
         row = {"owner": self.owner, "pid": pid, "process_start": _platform.process_start(pid) or 0, **_machine()}
-        self._row = to_json(row)
+        self._row = to_jsonb(row)
         self._action = b"open"  # Only the first heartbeat is flushed. If a crash lost it, the owner would seem silent.
         self._offset = time.time_ns() - _platform.uptime_ns()
 

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from journal._records import PrunedRecord
-from journal._storage.postgres.format import PackedRow, bytea, load_row
+from journal._storage.postgres import binary
+from journal._storage.postgres.format import PackedRow, load_row
 from journal._store import MISSING, PAGE_BYTES_MAX, STREAMS, OperationPage, Row, operation_json, prefix_end
 from journal.errors import CorruptRecordError
 
@@ -19,24 +20,25 @@ _BIGINT_MAX: Final = 2**63 - 1
 class QueryReader:
     """The base of the readers. `Reader` documents the methods."""
 
-    def fetch(self, query: dict[str, Any], ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Return the result of `query`. `ranges` are the keys that it depends on, for detecting conflicting writes."""
         raise NotImplementedError
 
     def head(self) -> int:
-        return int(self.fetch({"method": "head"}, ()))
+        return int(self.fetch(HEAD_QUERY, ()))
 
     def get(self, keys: Sequence[bytes]) -> list[Row | None]:
-        query = {"method": "get", "keys": list(map(bytea, keys))}
-        return rows_for(keys, self.fetch(query, map(key_range, keys))) if keys else []
+        if not keys:
+            return []
+        return rows_for(keys, self.fetch(encode_query("get", keys=keys), map(key_range, keys)))
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
-        query = {"method": "scan", "low": bytea(start), "high": bytea(end), "count": limit, "bytes": PAGE_BYTES_MAX}
+        query = encode_query("scan", low=start, high=end, count=limit)
         return list(map(load_row, self.fetch(query, [(start, end)])))
 
     def read_log(self, after: int, limit: int) -> list[Row]:
         rows = []
-        for row in map(load_row, self.fetch(_page("log", after, limit), [(b"", b"\xff")])):
+        for row in map(load_row, self.fetch(encode_query("log", position=after, count=limit), [(b"", b"\xff")])):
             first = row.record.first if isinstance(row.record, PrunedRecord) else row.position
             if first > after + 1:
                 rows += [Row(b"", position, problem=MISSING) for position in range(after + 1, first)[:limit]]
@@ -46,9 +48,10 @@ class QueryReader:
 
     def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
         if stream is None:
-            page = self.fetch(_page("operations", after, limit), [(STREAMS, prefix_end(STREAMS))])
+            query = encode_query("operations", position=after, count=limit)
+            page = self.fetch(query, [(STREAMS, prefix_end(STREAMS))])
         else:
-            page = self._fetch_stream(stream, _page("stream", after, limit))
+            page = self._fetch_stream("stream", stream, after, limit)
         operations: list[bytes] = []
         for row in map(load_row, page):
             if row.problem is not None:
@@ -61,10 +64,11 @@ class QueryReader:
         return OperationPage(operations, after, is_last)
 
     def last_operation(self, stream: str, through: int) -> int:
-        return int(self._fetch_stream(stream, _page("last_operation", through, 1)))
+        return int(self._fetch_stream("last_operation", stream, through, 1))
 
-    def _fetch_stream(self, stream: str, query: dict[str, Any]) -> Any:
-        return self.fetch({**query, "stream": bytea(stream.encode())}, [key_range(STREAMS + stream.encode())])
+    def _fetch_stream(self, method: str, stream: str, position: int, limit: int) -> Any:
+        query = encode_query(method, stream=stream.encode(), position=position, count=limit)
+        return self.fetch(query, [key_range(STREAMS + stream.encode())])
 
 
 def rows_for(keys: Iterable[bytes], found: list[PackedRow]) -> list[Row | None]:
@@ -82,6 +86,27 @@ def key_range(key: bytes) -> KeyRange:
     return key, key + b"\x00"
 
 
-def _page(method: str, position: int, limit: int) -> dict[str, Any]:
-    position = min(int(position), _BIGINT_MAX)  # msgspec rejects subclasses such as `Cursor`
-    return {"method": method, "position": position, "count": limit, "bytes": PAGE_BYTES_MAX}
+def encode_query(
+    method: str,
+    *,
+    keys: Sequence[bytes] = (),
+    low: bytes | None = None,
+    high: bytes | None = None,
+    stream: bytes | None = None,
+    position: int = 0,
+    count: int = 0,
+) -> bytes:
+    """Return a value of the SQL type `query`."""
+    return binary.to_composite(
+        binary.text(method),
+        binary.byteas(keys) if keys else binary.NULL,
+        binary.bytea(low),
+        binary.bytea(high),
+        binary.bytea(stream),
+        binary.bigint(min(position, _BIGINT_MAX)),
+        binary.bigint(count),
+        binary.bigint(PAGE_BYTES_MAX),
+    )
+
+
+HEAD_QUERY: Final = encode_query("head")

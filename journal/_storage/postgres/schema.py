@@ -11,14 +11,14 @@ import msgspec
 
 from journal._records import FORMAT_VERSION, Header, MoveRow
 from journal._storage.postgres.client import MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
-from journal._storage.postgres.format import bytea
+from journal._storage.postgres.format import from_hex, to_literal
 from journal._storage.postgres.url import Address, parse_url
 from journal._storage.transfer import MOVE_KEY
 from journal.errors import JournalUnavailableError, UnsupportedFormatError
 
-MIGRATIONS: Final = (("1_tables", "1_reads", "1_writes", "1_views", "1_outbox", "1_move"),)
-"""The files that lead to each schema version. A released file never changes."""
-SCHEMA_VERSION: Final = len(MIGRATIONS)
+SCHEMA_VERSION: Final = 2
+_CURRENT_FILES: Final = ("2_tables", "2_views", "2_reads", "2_writes", "2_owners", "2_outbox", "2_move", "2_access")
+"""The changes to the tables of version 1, and all current routines and views. A released file never changes."""
 
 _INSPECT: Final = """
     SELECT current_setting('server_version_num')::integer / 10000 AS version, pg_is_in_recovery() AS is_standby,
@@ -28,12 +28,15 @@ _INSPECT: Final = """
 # DDL that waits for a lock blocks the commits behind it. CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege on
 # the database even if the schema exists.
 _PREAMBLE: Final = """BEGIN ISOLATION LEVEL READ COMMITTED;
+SET LOCAL search_path = pg_catalog, pg_temp;
 SET LOCAL statement_timeout = 0;
 SET LOCAL lock_timeout = '2s';
 SELECT pg_advisory_xact_lock(hashtext('effect-journal'), hashtext(':schema'));
-DO $$ BEGIN IF to_regnamespace(':schema') IS NULL THEN CREATE SCHEMA :schema; END IF; END $$;
+"""
+_CREATE: Final = """DO $$ BEGIN IF to_regnamespace(':schema') IS NULL THEN CREATE SCHEMA :schema; END IF; END $$;
 SET LOCAL search_path = :schema, pg_temp;
 """
+_RESET_PATH: Final = "SET LOCAL search_path = pg_catalog, pg_temp;\n"
 
 
 def open_schema(client: Client, *, readonly: bool, create: bool) -> str:
@@ -62,9 +65,12 @@ def migrate(url: str, *, schema: str | None = None) -> tuple[int, int]:
 
 def migration_sql(address: Address, from_version: int = 0) -> str:
     """Return the script that `migrate` runs, without connecting."""
-    directory = resources.files(__package__) / "sql"
-    scripts = [(directory / f"{name}.sql").read_text("utf-8") for names in MIGRATIONS[from_version:] for name in names]
-    return address.qualify("\n".join([_PREAMBLE, *scripts, "COMMIT;\n"]))
+    start = [_read_file("2_drop")] if from_version else [_CREATE, _read_file("1_tables"), _RESET_PATH]
+    return address.qualify("\n".join([_PREAMBLE, *start, *map(_read_file, _CURRENT_FILES), "COMMIT;\n"]))
+
+
+def _read_file(name: str) -> str:
+    return (resources.files(__package__) / "sql" / f"{name}.sql").read_text("utf-8")
 
 
 def read_header(client: Client, *, readonly: bool = False) -> Any:
@@ -103,8 +109,8 @@ def read_identity(client: Client) -> Header:
 
 def read_move(client: Client) -> MoveRow | None:
     """Read the state of the last move."""
-    value = client.call("SELECT value FROM :schema.map WHERE key = $1", bytea(MOVE_KEY).encode())
-    return msgspec.msgpack.decode(value, type=MoveRow) if value else None
+    rows = client.select(f"SELECT value FROM :schema.map WHERE key = {to_literal(MOVE_KEY)}")
+    return msgspec.msgpack.decode(from_hex(rows[0]["value"]), type=MoveRow) if rows else None
 
 
 def _upgrade(client: Client, from_version: int) -> Any:

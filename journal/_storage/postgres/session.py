@@ -7,21 +7,27 @@ connections would miss a failover behind a connection pooler.
 
 from __future__ import annotations
 
+import struct
 import threading
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Final
 
 import msgspec
 
+from journal._storage.postgres import binary
+from journal._storage.postgres.binary import BIGINT
 from journal._storage.postgres.client import HISTORY_LOST, Client, StatementError
-from journal._storage.postgres.format import bytea, to_json
+from journal._storage.postgres.format import to_hex
+from journal._storage.postgres.reader import HEAD_QUERY
+from journal._store import Basis
 
-READ: Final = "CALL :schema.read_v1($1, $2, NULL)"
-READ_UNCONFIRMED: Final = "SELECT :schema.read_unconfirmed_v1($1, $2)"
-COMMIT: Final = "CALL :schema.commit_v1($1, $2, NULL)"
-MANAGE: Final = "CALL :schema.manage_v1($1, $2, NULL)"
+READ: Final = "CALL :schema.read_v2($1, $2, NULL)"
+READ_UNCONFIRMED: Final = "SELECT :schema.read_unconfirmed_v2($1, $2)"
+COMMIT: Final = "CALL :schema.commit_v2($1, $2, NULL)"
+MANAGE: Final = "CALL :schema.manage_v2($1, $2, NULL)"
 
-decode_reply: Final = msgspec.msgpack.Decoder(tuple[int, int, int, bytes | None, msgspec.Raw]).decode
+_pack_witness_start: Final = struct.Struct(">i iiq iiq iiq").pack
 
 
 class Witness(msgspec.Struct, frozen=True, gc=False):
@@ -32,7 +38,36 @@ class Witness(msgspec.Struct, frozen=True, gc=False):
     restored_at: int = 0
     changed_at: int = -1
     head: int = 0
-    digest: str | None = None
+    digest: bytes | None = None
+
+    def to_composite(self) -> bytes:
+        """Return the parameter of a read or commit. For speed, its field count and numbers are packed in one call."""
+        start = _pack_witness_start(6, BIGINT, 8, self.restored_at, BIGINT, 8, self.changed_at, BIGINT, 8, self.head)
+        return start + binary.bytea(self.digest) + _encode_names(self.journal_id, self.failover)
+
+    def to_jsonb(self) -> bytes:
+        """Return the parameter of `MANAGE`."""
+        digest = None if self.digest is None else to_hex(self.digest)
+        return binary.to_jsonb(msgspec.structs.asdict(self) | {"digest": digest})
+
+
+@lru_cache
+def _encode_names(journal_id: str, failover: str | None) -> bytes:
+    return binary.text(journal_id) + binary.text(failover)
+
+
+class Reply(msgspec.Struct, frozen=True, array_like=True):
+    """The state that a read saw or a commit left, and its result as MessagePack."""
+
+    restored_at: int
+    changed_at: int
+    head: int
+    digest: bytes | None
+    result: msgspec.Raw
+
+
+decode_reply: Final = msgspec.msgpack.Decoder(Reply).decode
+split_results: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 class ServerSession:
@@ -50,30 +85,49 @@ class ServerSession:
         self.on_restored: Callable[[], None] = lambda: None
         self._lock = threading.RLock()
 
-    def read(self, sql: str, query: dict[str, Any]) -> msgspec.Raw:
-        """Run a query with retries, and return its result as MessagePack."""
+    def read(self, query: bytes) -> msgspec.Raw:
+        """Run a query with retries, and return its result once the state that it saw is durable."""
+        return split_results(self._read(READ, [query]).result)[0]
+
+    def read_unconfirmed(self, queries: Sequence[bytes], basis: Basis | None = None) -> list[msgspec.Raw]:
+        """Run queries in one snapshot with retries, and add its state, which a crash can still remove, to `basis`."""
+        reply = self._read(READ_UNCONFIRMED, queries)
+        if reply.restored_at > self.witness.restored_at:
+            self.read(HEAD_QUERY)  # Only a durable state can become the witness.
+        if basis is not None and reply.digest is not None:
+            basis.add((reply.head, reply.digest))
+        return split_results(reply.result)
+
+    def _read(self, sql: str, queries: Sequence[bytes]) -> Reply:
+        request = binary.to_array(queries)
         try:
-            return self.client.retry(lambda seconds: self.send(sql, self.witness, query, seconds))
+            return self.client.retry(lambda seconds: self.send(sql, self.witness, request, seconds))
         except StatementError as error:
             raise self.client.public_error(error) from None
 
-    def send(self, sql: str, witness: Witness, request: dict[str, Any], seconds: float) -> msgspec.Raw:
-        """Send a request, and return its result as MessagePack. Connection failures are not retried."""
-        parameters = (to_json(witness), to_json(request))
+    def send(self, sql: str, witness: Witness, request: bytes, seconds: float) -> Reply:
+        """Send a request. Connection failures are not retried."""
+        parameters = (witness.to_composite(), request)
         try:
-            reply = self.client.execute(sql, parameters, seconds)
+            packed = self.client.execute(sql, parameters, seconds)
         except StatementError as error:
             if error.code != HISTORY_LOST or witness.failover is None:
                 raise
-            self.client.execute(MANAGE, (b"review_history", parameters[0]), seconds)
-            reply = self.client.execute(sql, parameters, seconds)
-        restored_at, changed_at, head, digest, result = decode_reply(reply)
+            self.client.execute(MANAGE, (b"review_history", witness.to_jsonb()), seconds)
+            packed = self.client.execute(sql, parameters, seconds)
+        reply = decode_reply(packed)
+        if sql is not READ_UNCONFIRMED:
+            self._advance(reply)
+        return reply
+
+    def _advance(self, reply: Reply) -> None:
         with self._lock:
             known = self.witness
-            if sql is not READ_UNCONFIRMED and (restored_at, changed_at) > (known.restored_at, known.changed_at):
-                if restored_at > known.restored_at:
-                    self.is_restored = True
-                    self.on_restored()
-                link = bytea(digest) if digest else None
-                self.witness = Witness(known.journal_id, known.failover, restored_at, changed_at, head, link)
-        return result
+            if (reply.restored_at, reply.changed_at) <= (known.restored_at, known.changed_at):
+                return
+            if reply.restored_at > known.restored_at:
+                self.is_restored = True
+                self.on_restored()
+            self.witness = Witness(
+                known.journal_id, known.failover, reply.restored_at, reply.changed_at, reply.head, reply.digest
+            )

@@ -8,10 +8,11 @@ from typing import Any
 
 import msgspec
 
-from journal._storage.postgres.client import Connection
-from journal._storage.postgres.format import bytea, log_columns, to_json, unpack
-from journal._storage.postgres.reader import KeyRange, QueryReader
-from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, decode_reply
+from journal._storage.postgres.binary import pack_bigint, to_array
+from journal._storage.postgres.client import LOCAL_SETTINGS, Connection
+from journal._storage.postgres.format import from_hex, log_columns, unpack
+from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader, encode_query
+from journal._storage.postgres.session import READ_UNCONFIRMED, ServerSession, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
 from journal._store import INDEX_TABLES, Row, digest, pack_u64, scan_all
 from journal.values import Finding
@@ -23,23 +24,23 @@ class Snapshot(QueryReader):
     def __init__(self, connection: Connection, session: ServerSession) -> None:
         self._connection = connection
         self._qualify = session.client.address.qualify
-        self._witness = to_json(session.witness)
+        self._witness = session.witness.to_composite()
         connection.execute(
-            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL bytea_output = hex; "
+            f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {LOCAL_SETTINGS} "
             "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
             None,
         )
 
-    def fetch(self, query: dict[str, Any], ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query in the transaction."""
-        reply = self._connection.execute(self._qualify(READ_UNCONFIRMED), (self._witness, to_json(query)))
-        return unpack(decode_reply(reply)[-1])
+        reply = self._connection.execute(self._qualify(READ_UNCONFIRMED), (self._witness, to_array([query])))
+        return unpack(decode_reply(reply).result)[0]
 
     def log_pages(self, after: int = 0) -> Iterator[list[LogItem]]:
         """Yield the log in pages. A record is reported as corrupt if its other columns disagree with its `body`."""
         sql = self._qualify("SELECT json_object_agg(position, log) FROM :schema.log WHERE position BETWEEN $1 AND $2")
         while rows := self.read_log(after, PAGE_ROWS):
-            stored = self._connection.execute(sql, (to_json(after + 1), to_json(rows[-1].position)))
+            stored = self._connection.execute(sql, (pack_bigint(after + 1), pack_bigint(rows[-1].position)))
             columns = msgspec.json.decode(stored or b"{}", type=dict[int, Any])
             yield [_log_item(row, columns.get(row.position)) for row in rows]
             after = rows[-1].position
@@ -48,23 +49,21 @@ class Snapshot(QueryReader):
 @contextlib.contextmanager
 def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
     """Provide a reader of one durable state, on its own connection."""
-    session.read(READ, {"method": "head"})  # Lost history cannot be marked from inside the snapshot.
+    session.read(HEAD_QUERY)  # Lost history cannot be marked from inside the snapshot.
     with session.client.public_errors(), contextlib.closing(session.client.connect()) as connection:
         snapshot = Snapshot(connection, session)
-        session.read(READ, {"method": "head"})  # This makes everything in the snapshot durable.
+        session.read(HEAD_QUERY)  # This makes everything in the snapshot durable.
         yield snapshot
 
 
 def _log_item(row: Row, columns: Any) -> LogItem:
     if row.problem is not None:
         return row.position, row.problem, b"", b""
-    body, link = (bytes.fromhex(columns[name][2:]) for name in ("body", "digest"))
+    body, link = (from_hex(columns[name]) for name in ("body", "digest"))
     expected = log_columns(row.record, body) | {
         "sequence": getattr(row.record, "sequence", None) if columns["stream"] else None
     }
-    wrong = [
-        name for name in ("at", "kind", "phase", "stream", "key", "sequence") if columns[name] != expected.get(name)
-    ]
+    wrong = [name for name in ("at", "kind", "phase", "stream", "key", "sequence") if columns[name] != expected[name]]
     return row.position, f"its column {wrong[0]} does not match its body" if wrong else row.record, body, link
 
 
@@ -82,7 +81,7 @@ class SnapshotVerifier(Verifier):
         return next((row.record for row in self._snapshot.read_log(position - 1, 1) if row.position == position), None)
 
     def contents(self, keys: list[bytes]) -> list[bytes]:
-        rows = self._snapshot.fetch({"method": "get", "keys": list(map(bytea, keys))}, ())
+        rows = self._snapshot.fetch(encode_query("get", keys=keys), ())
         found = {key: pack_u64(position) + (value or b"") for key, position, value, *_ in rows}
         return [found.get(key, b"") for key in keys]
 

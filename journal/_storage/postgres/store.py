@@ -8,13 +8,15 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final, NoReturn
 
 from journal._storage.lmdb.endpoint import write_backup
 from journal._storage.postgres import owners
+from journal._storage.postgres.binary import to_array, to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client, StatementError
-from journal._storage.postgres.format import bytea, to_json, unpack
-from journal._storage.postgres.reader import KeyRange, QueryReader
+from journal._storage.postgres.format import to_literal, unpack
+from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
 from journal._storage.postgres.session import MANAGE, READ, ServerSession
 from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
@@ -81,9 +83,13 @@ class PostgresStore(QueryReader):
     def is_restored(self) -> bool:
         return self.session.is_restored
 
-    def fetch(self, query: dict[str, Any], ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         with self._read_slot():
-            return unpack(self.session.read(READ, query))
+            return unpack(self.session.read(query))
+
+    def _fetch_unconfirmed(self, basis: Basis, query: bytes) -> Any:
+        with self._read_slot():
+            return unpack(self.session.read_unconfirmed([query], basis)[0])
 
     @contextlib.contextmanager
     def _read_slot(self) -> Iterator[None]:
@@ -100,7 +106,7 @@ class PostgresStore(QueryReader):
         self._writer.commit(self, take(), deadline)
 
     def unconfirmed(self, basis: Basis) -> Reader:
-        return self
+        return _UnconfirmedReader(partial(self._fetch_unconfirmed, basis))
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         with self._read_slot():
@@ -116,11 +122,11 @@ class PostgresStore(QueryReader):
 
     def retire_owner(self, owner: int) -> None:
         """Record an operator's statement that an owner has stopped. If it is running, it can start no new work."""
-        self.client.call(MANAGE, b"retire", to_json(owner))
+        self.client.call(MANAGE, b"retire", to_jsonb(owner))
 
     def mark_restored(self) -> None:
         """Mark the journal as restored, for all handles."""
-        self.client.call(MANAGE, b"mark_restored", to_json(self.session.witness))
+        self.client.call(MANAGE, b"mark_restored", self.session.witness.to_jsonb())
         self.head()
 
     def in_transaction(self) -> bool:
@@ -135,7 +141,7 @@ class PostgresStore(QueryReader):
             if self.owner:
                 with contextlib.suppress(StatementError):  # the owner then becomes silent
                     self.client.retry(
-                        lambda limit: self.client.execute(MANAGE, (b"close", to_json(self.owner)), limit), 0
+                        lambda limit: self.client.execute(MANAGE, (b"close", to_jsonb(self.owner)), limit), 0
                     )
                 self._thread.join(REPLY_SECONDS)
         finally:
@@ -148,18 +154,18 @@ class PostgresStore(QueryReader):
             with contextlib.suppress(StatementError, JournalError):
                 self.client.retry(self._heartbeat.send, seconds=0)
                 # Let an idle handle detect lost history too.
-                self.session.send(READ, self.session.witness, {"method": "head"}, REPLY_SECONDS)
+                self.session.send(READ, self.session.witness, to_array([HEAD_QUERY]), REPLY_SECONDS)
                 self.on_heartbeat()
             del self  # so that a handle that was never closed can be collected
 
     def count(self, prefix: bytes) -> int:
-        bounds = [bytea(key).encode() for key in (prefix, prefix_end(prefix))]
-        sql = "SELECT count(*) FROM :schema.map WHERE key >= $1 AND key < $2"
-        return int.from_bytes(self.client.call(sql, *bounds, is_long=True))
+        condition = f"key >= {to_literal(prefix)} AND key < {to_literal(prefix_end(prefix))}"
+        (row,) = self.client.select(f"SELECT count(*) FROM :schema.map WHERE {condition}", is_long=True)
+        return int(row["count"])
 
     def sizes(self) -> tuple[int, int, int]:
-        size = int.from_bytes(self.client.call(f"SELECT sum(pg_total_relation_size(oid))::bigint {_TABLES}"))
-        return 0, size, size
+        (row,) = self.client.select(f"SELECT sum(pg_total_relation_size(oid))::bigint AS size {_TABLES}")
+        return 0, row["size"], row["size"]
 
     def verify(self) -> Iterator[Finding]:
         with open_snapshot(self.session) as snapshot:
@@ -172,10 +178,18 @@ class PostgresStore(QueryReader):
 
     def vacuum(self) -> int:
         before = self.sizes()[2]
-        self.client.call(MANAGE, b"trim", b"null", is_long=True)
+        self.client.call(MANAGE, b"trim", to_jsonb(None), is_long=True)
         for table in self.client.select(f"SELECT oid::regclass AS name {_TABLES} AND relname <> 'writer_lock'"):
             self.client.call(f"VACUUM ANALYZE {table['name']}", is_long=True)  # only warns if the role is not the owner
         return max(before - self.sizes()[2], 0)
 
     def rebuild(self) -> NoReturn:
         raise TypeError("rebuild works only on an LMDB journal; on PostgreSQL, use REINDEX or restore a backup")
+
+
+class _UnconfirmedReader(QueryReader):
+    def __init__(self, fetch: Callable[[bytes], Any]) -> None:
+        self._fetch = fetch
+
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+        return self._fetch(query)

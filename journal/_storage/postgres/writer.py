@@ -14,14 +14,13 @@ from __future__ import annotations
 import contextlib
 import copy
 import time
-from bisect import bisect_left
-from collections.abc import Iterable, Sequence
-from hashlib import sha256
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
 
 from journal._records import INTENT, EffectEntry
+from journal._storage.postgres.batch import Batch, Result, WriteTooLargeError
 from journal._storage.postgres.client import (
     DISK_FULL,
     LOCK_TIMEOUT,
@@ -30,23 +29,14 @@ from journal._storage.postgres.client import (
     NOT_CONNECTED,
     StatementError,
 )
-from journal._storage.postgres.format import bytea, encode_write, to_json, unpack
-from journal._storage.postgres.reader import KeyRange, QueryReader, key_range, rows_for
-from journal._storage.postgres.session import COMMIT, READ_UNCONFIRMED, ServerSession, Witness
-from journal._store import Conflict, Decision, Pending, Reader, Receipt, SpaceClass, Write, read_restored
-from journal.errors import (
-    CorruptRecordError,
-    JournalBusyError,
-    JournalClosedError,
-    JournalFullError,
-    JournalUnavailableError,
-)
+from journal._storage.postgres.decisions import DecisionReader, DependencyError, Results, prefetch
+from journal._storage.postgres.session import COMMIT, ServerSession, Witness
+from journal._store import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
+from journal.errors import JournalBusyError, JournalClosedError, JournalFullError, JournalUnavailableError
 
 _BATCH_WRITES_MAX: Final = 256
 _BATCH_BYTES_MAX: Final = 4 * 1024 * 1024
 """No write joins a batch that has reached either limit. They bound the time for which the server holds its lock."""
-_WRITE_BYTES_MAX: Final = 200_000_000
-"""A jsonb value holds less than 256 MiB, and has each byte of data as two hexadecimal digits."""
 _RESERVE_SECONDS_MIN: Final = 0.05
 _RESERVE_SECONDS_MAX: Final = 5.0
 """The longest time for which a retried write keeps other writers from its keys, in case its client is frozen."""
@@ -60,49 +50,6 @@ class _Entry(msgspec.Struct):
     pending: Pending
     losses: int = 0
     outcome: Any = None
-
-
-class _Stages(msgspec.Struct):
-    """Splits a batch into *stages*: runs of writes in which none checks or changes a row that an earlier one changes.
-
-    As an exception, successive appends to one stream can share a stage, because the server keeps counting their sequence.
-    """
-
-    starts: list[int] = []
-    _changed: set[bytes] = set()
-    _sequence_key: str | None = None
-
-    def add(self, index: int, guards: Iterable[bytes], keys: list[bytes], sequence_key: str | None) -> None:
-        """Add write number `index`, which checks `guards` and changes `keys`. `sequence_key` is its `STREAMS` row."""
-        shared = self._changed.intersection(keys)
-        overlaps = shared and not all(bytea(key) == sequence_key == self._sequence_key for key in shared)
-        if not index or overlaps or not self._changed.isdisjoint(guards):
-            self.starts.append(index)
-            self._changed, self._sequence_key = set(), None
-        self._changed.update(keys)
-        self._sequence_key = sequence_key or self._sequence_key
-
-
-class _DependencyError(BaseException):
-    """Ends a decision that reads a key which an unsent write changes."""
-
-
-class _RecordingReader(QueryReader):
-    def __init__(self, session: ServerSession, changed: list[bytes]) -> None:
-        self.reads: list[dict[str, Any]] = []
-        self.ranges: list[KeyRange] = []
-        self._session = session
-        self._changed = sorted(changed)
-
-    def fetch(self, query: dict[str, Any], ranges: Iterable[KeyRange]) -> Any:
-        for low, high in ranges:
-            if bisect_left(self._changed, low) < bisect_left(self._changed, high):
-                raise _DependencyError
-            self.ranges.append((low, high))
-        result = self._session.read(READ_UNCONFIRMED, query)
-        if query["method"] != "head":
-            self.reads.append({**query, "digest": bytea(sha256(result).digest())})
-        return unpack(result)
 
 
 class Writer:
@@ -120,20 +67,24 @@ class Writer:
         """Commit a batch of writes, and set the result of each. See `Store.commit`."""
         queue = list(map(_Entry, writes))
         cache: dict[Any, Any] = {}
-        sent_seconds = 0.0
+        sent_seconds, is_first = 0.0, True
         while queue:
             started, witness = time.monotonic(), self._session.witness
             if self._session.is_restored and self._incarnation[0] != witness.restored_at:
                 self._incarnation = (witness.restored_at, mark.incarnation if (mark := read_restored(reader)) else "")
-            batch, request = self._prepare(reader, queue, cache)
+            # The decisions that remain after the first batch usually depend on each other.
+            results = prefetch(self._session, writes) if is_first and len(writes) > 1 else {}
+            is_first = False
+            entries, batch = self._prepare(reader, queue, cache, results)
             prepared = time.monotonic()
-            if losses := max([entry.losses for entry in batch], default=0):
+            losses, reserve_for = max([entry.losses for entry in entries], default=0), None
+            if losses:
                 seconds = _RESERVE_SECONDS_MIN + 2 * (prepared - started + sent_seconds)
-                request.update(may_skip_lock=False, reserve_for=int(min(seconds, _RESERVE_SECONDS_MAX) * 1e9))
-            if batch:
-                self._send(witness, batch, request)
+                reserve_for = int(min(seconds, _RESERVE_SECONDS_MAX) * 1e9)
+            if entries:
+                self._send(witness, entries, batch, reserve_for)
             sent_seconds = time.monotonic() - prepared
-            for entry in batch:
+            for entry in entries:
                 if type(entry.pending.result) is not Receipt:
                     cache.clear()
                 if entry.pending.result is None and entry.losses >= _ATTEMPTS_MIN and started > deadline:
@@ -143,19 +94,21 @@ class Writer:
             if queue and losses > 1:  # another owner's reservation comes first
                 time.sleep(min(losses / 2_000, _RESERVE_SECONDS_MIN / 2))
 
-    def _prepare(self, reader: Reader, queue: list[_Entry], cache: dict[Any, Any]) -> tuple[list[_Entry], Any]:
-        """Build a batch from the start of `queue`, running its decisions. Return `(entries, SQL batch argument)`."""
-        batch: list[_Entry] = []
-        encoded, stages = [], _Stages()
-        changed: list[bytes] = []
-        size, may_skip_lock = 0, True
+    def _prepare(
+        self, reader: Reader, queue: list[_Entry], cache: dict[Any, Any], results: Results
+    ) -> tuple[list[_Entry], Batch]:
+        """Build a batch from the start of `queue`, running its decisions. Return it with its entries."""
+        entries, batch = [], Batch()
         for entry in queue[:_BATCH_WRITES_MAX]:
-            recorder, entry.outcome = None, entry.pending.request
+            if entry.pending.result is not None:
+                continue
+            entry.outcome = entry.pending.request
+            recorder = None
             if isinstance(entry.outcome, Decision):
-                recorder = _RecordingReader(self._session, changed)
+                recorder = DecisionReader(self._session, results, batch.changed_keys())
                 try:
                     entry.outcome = entry.outcome.decide(recorder, cache)
-                except _DependencyError:
+                except DependencyError:
                     break
                 except JournalUnavailableError:
                     raise
@@ -168,62 +121,43 @@ class Writer:
             if self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write):
                 entry.pending.result = Conflict(reader.get(list(write.guards)))
                 continue
-
-            fields, keys = encode_write(write)
-            fields["is_new_work"] = write.space_class is SpaceClass.NEW_WORK
-            if recorder is not None:
-                fields["reads"] = recorder.reads
-            if entry.losses:
-                ranges = {*map(key_range, keys), *(recorder.ranges if recorder else ())}
-                fields["reserve"] = [{"low": bytea(low), "high": bytea(high)} for low, high in ranges]
-            data = to_json(fields)
-            if len(data) > _WRITE_BYTES_MAX:
-                entry.pending.result = ValueError("a write to PostgreSQL is limited to 100 MB; split it into parts")
+            try:
+                batch.add(write, recorder.reads if recorder else None)
+            except WriteTooLargeError as error:
+                entry.pending.result = ValueError(str(error))
                 cache.clear()
                 continue
-            # A first check without the server's lock only helps a write that assumes that an effect is new.
-            if keys and (
-                recorder is not None or 0 not in write.guards.values() or write.rows or "sequence_key" in fields
-            ):
-                may_skip_lock = False
-            stages.add(len(batch), write.guards, keys, fields.get("sequence_key"))
-            batch.append(entry)
-            encoded.append(msgspec.Raw(data))
-            changed += keys
-            if (size := size + len(data)) >= _BATCH_BYTES_MAX:
+            if entry.losses:
+                batch.reserve(write, recorder.ranges if recorder else ())
+            entries.append(entry)
+            if batch.is_closed or batch.size >= _BATCH_BYTES_MAX:
                 break
-        self._number += 1
-        return batch, {
-            "owner": self._owner,
-            "number": self._number,
-            "writes": encoded,
-            "stages": [*stages.starts, len(batch)],
-            "may_skip_lock": may_skip_lock,
-        }
+        return entries, batch
 
-    def _send(self, witness: Witness, batch: list[_Entry], request: dict[str, Any]) -> None:
+    def _send(self, witness: Witness, entries: list[_Entry], batch: Batch, reserve_for: int | None) -> None:
         """Send a batch, and set the result of each entry that needs no further attempt."""
 
         def attempt(seconds: float) -> None:
-            earlier, self._unanswered = self._unanswered, self._number
-            if earlier:
-                request["may_skip_lock"] = False
+            earlier = self._unanswered
+            request = batch.encode(self._owner, self._number, reserve_for=reserve_for, is_first_request=not earlier)
+            self._unanswered = self._number
             try:
-                results = unpack(self._session.send(COMMIT, witness, request, seconds))
+                reply = self._session.send(COMMIT, witness, request, seconds)
             except StatementError as error:
                 if error.code in (NOT_CONNECTED, NO_SCHEMA) or "apply_batch" in f"{error} {error.context}":
                     self._unanswered = earlier  # it failed before the first COMMIT
                 raise
-            for entry, result in zip(batch, results, strict=True):
-                entry.pending.result = self._result(entry, *result)
+            for entry, result in zip(entries, batch.results(reply.result), strict=True):
+                entry.pending.result = self._result(entry, result)
             self._unanswered = 0
 
+        self._number += 1
         try:
             self._session.client.retry(attempt)
         except StatementError as error:
-            self._report_unknown(batch, str(error))
+            self._report_unknown(entries, str(error))
             failure = self._public_error(error)
-            for entry in batch:
+            for entry in entries:
                 entry.pending.result = entry.pending.result or copy.copy(failure)
             if error.code != NO_PRIVILEGE:
                 raise failure from None  # so that the queued writes do not each wait as long
@@ -233,24 +167,21 @@ class Writer:
                     with contextlib.suppress(StatementError):
                         self._session.client.retry(attempt, seconds=0)
             finally:
-                self._report_unknown(batch, "the commit was interrupted")
+                self._report_unknown(entries, "the commit was interrupted")
             raise
 
-    def _result(self, entry: _Entry, status: bytes, position: int, sequence: int, rows: Any) -> Any:
-        if status == b"applied":
-            return Receipt(entry.outcome, position, sequence) if isinstance(entry.outcome, Write) else entry.outcome
-        if status == b"conflict":
-            try:
-                return Conflict(rows_for(entry.outcome.guards, rows))
-            except CorruptRecordError as error:
-                return error
-        if status == b"retired":
+    def _result(self, entry: _Entry, result: Result) -> Any:
+        if type(result) is Receipt and not isinstance(entry.outcome, Write):
+            return entry.outcome  # The decision raised this exception, and its reads were still valid.
+        if not isinstance(result, str):
+            return result
+        if result == "retired":
             return JournalClosedError(self._location, "an operator has retired its owner")
         entry.losses += 1
         return None
 
-    def _report_unknown(self, batch: list[_Entry], reason: str) -> None:
-        for entry in batch if self._unanswered == self._number else ():
+    def _report_unknown(self, entries: list[_Entry], reason: str) -> None:
+        for entry in entries if self._unanswered == self._number else ():
             entry.pending.result = entry.pending.result or JournalUnavailableError(self._location, reason, True)
 
     def _public_error(self, error: StatementError) -> Exception:

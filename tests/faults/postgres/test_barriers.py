@@ -20,7 +20,10 @@ from journal import (
     JournalUnavailableError,
     SequenceConflictError,
 )
+from journal._codec.keys import encode_key
+from journal._records import CursorRow, StepRecord
 from journal._runtime.handle import import_postgres
+from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
 from tests.faults.postgres.audit import IS_FULL, Open, Recipient, wait_for_row
 from tests.faults.postgres.network import Proxy, Stall
 from tests.support.journals import leave_open, sum_reducer
@@ -48,7 +51,7 @@ def conflict(j: Journal, name: str) -> int:
 
 # For each procedure, the calls that rely on its barrier, with the write that they observe.
 CASES: dict[str, dict[str, tuple[Call, Call]]] = {
-    "read_v1": {
+    "read_v2": {
         "read": (append, lambda j, name: list(j.read(name))),
         "cursor": (lambda j, name: j.save_cursor(name, 1), Journal.cursor),
         "head": (append, lambda j, _: j.head()),
@@ -63,7 +66,7 @@ CASES: dict[str, dict[str, tuple[Call, Call]]] = {
         "effects": (resolve, lambda j, _: list(j.effects())),
         "step": (lambda j, name: j.step(name, lambda: 1), lambda j, name: j.step(name, lambda: 2)),
     },
-    "commit_v1": {
+    "commit_v2": {
         "reuse": (resolve, lambda j, name: j.effect(name, run=unused())),
         "conflict": (append, conflict),
         "repeat": (append, append),
@@ -91,7 +94,7 @@ def no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
 def unflushed_url(cluster: Cluster) -> str:
     """Return a URL whose commits fail just before their barrier."""
     commit = "COMMIT AND CHAIN;"
-    edit_procedure(cluster, "commit_v1", commit, f"{commit} ASSERT current_setting('application_name') <> 'unflushed';")
+    edit_procedure(cluster, "commit_v2", commit, f"{commit} ASSERT current_setting('application_name') <> 'unflushed';")
     return f"{cluster.url}?application_name=unflushed"
 
 
@@ -140,7 +143,7 @@ def test_crash_repeats_no_effect_with_synchronous_commit_off(
     cluster: Cluster, open_journal: Open, recipient: Recipient, has_barrier: bool
 ) -> None:
     if not has_barrier:
-        remove_barrier(cluster, "commit_v1")
+        remove_barrier(cluster, "commit_v2")
     sql(cluster.url, "ALTER DATABASE postgres SET synchronous_commit = off")
     with open_journal() as j, crash_afterwards(cluster):
         recipient.effect(j, "k")
@@ -172,6 +175,35 @@ def test_state_that_a_hook_saw_before_a_crash_is_discarded(
     second.open()
 
     assert (replacement.position, call.result().position, j.load("s").state.n) == (2, 3, 111)
+
+
+@pytest.mark.parametrize("replacements", [0, 1, 2])
+def test_write_conflicts_if_a_crash_removed_its_basis(
+    cluster: Cluster, unflushed_url: str, open_journal: Open, replacements: int
+) -> None:
+    """The read must not flush, or the operation would survive. Other records may then take its position."""
+    j, other = open_journal(), open_journal()
+    append(j, "kept")
+    durable: Basis = set()
+    lost: Basis = set()
+    j._store.unconfirmed(durable).head()
+    with open_journal(unflushed_url) as writer, crash_afterwards(cluster):
+        with pytest.raises(JournalUnavailableError, match="assertion failed"):
+            append(writer, "lost")
+        assert j._store.unconfirmed(lost).last_operation("lost", 9) == 2
+    for number in range(replacements):
+        assert append(other, f"other-{number}").position == 2 + number
+    kept, key = identity_key("kept", 1, "1"), encode_key("claim")
+    claim = Pending(Write({kept: 1, STEPS + key: 0}, [StepRecord(key, 1, b"1")], basis=durable | lost))
+    cursor = Pending(Write(rows=[(CURSORS + b"c", encode(CursorRow(2, None, 1)))], basis=lost))
+    unaffected = Pending(Write({STEPS + key: 0}, [StepRecord(key, 1, b"2")], basis=durable))
+
+    j._handle.group.commit([claim, cursor, unaffected])
+
+    assert (claim.result, cursor.result) == (Conflict([j._store.get([kept])[0], None]), Conflict([]))
+    assert isinstance(unaffected.result, Receipt)
+    assert unaffected.result.position == 2 + replacements
+    assert (j.cursors(), j.restored(), list(j.verify())) == ([], None, [])
 
 
 def test_owner_is_still_known_after_a_crash_just_after_open(cluster: Cluster, open_journal: Open) -> None:

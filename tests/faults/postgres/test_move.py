@@ -239,8 +239,8 @@ def test_migration_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> 
                 break
         assert statements > 40
         admin.execute("SELECT setval('public.statements', 980)")
-    assert migrate(url) == (1, 1)
-    assert migrate(url, schema="retried") == (0, 1)
+    assert migrate(url) == (2, 2)
+    assert migrate(url, schema="retried") == (0, 2)
 
 
 def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_url: str, tmp_path: Path) -> None:

@@ -58,6 +58,17 @@ def test_handles_share_keys_under_unusual_defaults(
     audit.check(keys)
 
 
+def test_journal_is_created_and_marked_without_standard_conforming_strings(
+    cluster: Cluster, open_journal: Open
+) -> None:
+    sql(cluster.url, "ALTER DATABASE postgres SET standard_conforming_strings = off")
+    j = open_journal(schema="new")
+
+    j._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it
+
+    assert j.restored() is not None
+
+
 def test_reader_works_if_transactions_are_read_only_by_default(cluster: Cluster, open_journal: Open) -> None:
     operation = open_journal().append("s", 1, op_id="1")
     sql(cluster.url, "ALTER ROLE postgres SET default_transaction_read_only = on")

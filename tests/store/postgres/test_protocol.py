@@ -5,15 +5,32 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
+from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
+from journal._records import StepRecord
 from journal._runtime.handle import import_postgres
-from journal._store import OPEN, Decision, Pending, Reader, Receipt, Write, chain, digest, scan_all
+from journal._store import (
+    CURSORS,
+    OPEN,
+    STEPS,
+    Basis,
+    Conflict,
+    Decision,
+    Pending,
+    Reader,
+    Receipt,
+    Write,
+    chain,
+    digest,
+    scan_all,
+)
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.mailer import Mailer
 from tests.support.postgres import sql
@@ -85,6 +102,85 @@ def test_round_trips_of_a_job(postgres_url: str, network: Network) -> None:
 
         assert network.round_trips(lambda: mailer.submit("b")) == 1
         assert network.round_trips(job.result) == 4  # the handler, the epoch, the operation and the job
+
+
+def commit(j: Journal, *requests: Write | Decision) -> list[Any]:
+    j._handle.group.commit(batch := [Pending(request) for request in requests])
+    return [pending.result for pending in batch]
+
+
+def step(name: str, **fields: Any) -> Write:
+    """Return a write that conflicts if it is repeated."""
+    key = encode_key(name)
+    return Write({STEPS + key: 0, CURSORS + b"shared": 0}, [StepRecord(key, 1, b"1")], **fields)
+
+
+@pytest.mark.parametrize("faults, round_trips", [([], 1), (["request"], 2), (["reply"], 2)])
+def test_batch_with_conflicts_is_answered_at_once(
+    open_journal: Open, network: Network, faults: Any, round_trips: int
+) -> None:
+    commit(j := open_journal(), step("b"))
+    basis: Basis = set()
+    j._store.unconfirmed(basis).head()
+    writes = [step(name, basis=basis) for name in "abca"]
+    network.count, network.faults = 0, list(faults)
+
+    a, b, c, again, lost = commit(j, *writes, step("d", basis={(1, bytes(16))}))
+
+    assert network.count == round_trips
+    assert (a.position, c.position, j.head()) == (2, 3, 3)
+    assert (b.rows[0].position, again.rows[0].position, lost) == (1, 2, Conflict([None, None]))
+
+
+@pytest.mark.parametrize("prefetch, round_trips", [(0, 1 + 8 + 1), (1, 1 + 8 + 1), (2, 2 + 1)])
+def test_decisions_share_their_reads(open_journal: Open, network: Network, prefetch: int, round_trips: int) -> None:
+    def decide(name: str, reader: Reader, _: object) -> Write:
+        assert reader.get([CURSORS + b"shared"]) == reader.get([STEPS + encode_key(name)]) == [None]
+        return step(name)
+
+    j = open_journal()
+    network.count = 0
+
+    results = commit(j, *[Decision(partial(decide, name), prefetch) for name in "abcdefgh"])
+
+    assert network.count == round_trips
+    assert [receipt.position for receipt in results] == list(range(1, 9))
+
+
+def test_decision_is_repeated_if_a_prefetched_row_has_changed(open_journal: Open) -> None:
+    j, other, seen = open_journal(), open_journal(), []
+
+    def first(reader: Reader, _: object) -> Write:
+        reader.get([CURSORS + b"first"])
+        other.save_cursor("second", 0)
+        return Write()
+
+    def second(reader: Reader, _: object) -> Write:
+        seen.append(reader.get([CURSORS + b"second"]) != [None])
+        return Write(answer=seen[-1])
+
+    assert commit(j, Decision(first), Decision(second))[1].write.answer
+    assert seen == [False, True]
+
+
+def test_unconfirmed_read_detects_lost_commits(open_journal: Open, postgres_url: str) -> None:
+    accept(j := open_journal(), "k")
+    reader = open_journal(readonly=True)
+    sql(postgres_url, "TRUNCATE log, map")
+
+    assert j._store.unconfirmed(set()).head() == 0
+    assert j._store.is_restored
+    with pytest.raises(journal.JournalClosedError, match="lost commits"):
+        reader._store.unconfirmed(set()).head()
+
+
+def test_receipts_of_a_busy_owner_are_deleted(open_journal: Open, postgres_url: str) -> None:
+    j = open_journal()
+    for number in range(70):
+        commit(j, step(str(number)))
+        commit(j, step("0"))  # leaves no receipt
+
+    assert sql(postgres_url, "SELECT count(*) FROM receipts") == [(6,)]
 
 
 def test_only_one_waiter_polls(open_journal: Open, network: Network) -> None:

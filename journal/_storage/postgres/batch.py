@@ -1,0 +1,343 @@
+"""Builds the SQL type `batch` from writes, and decodes its result. `sql/2_writes.sql` describes the fields."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from itertools import starmap
+from operator import itemgetter
+from typing import Final, Literal
+from zlib import crc32
+
+import msgspec
+
+from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord, kind_of
+from journal._storage.postgres import binary
+from journal._storage.postgres.format import PackedRow, describe
+from journal._storage.postgres.reader import KeyRange, key_range, rows_for
+from journal._store import (
+    STREAMS,
+    Conflict,
+    Receipt,
+    SpaceClass,
+    Write,
+    chained_fields,
+    encode,
+    index_keys,
+    pack_u64,
+)
+from journal.errors import CorruptRecordError
+
+_WRITE_BYTES_MAX: Final = 100_000_000
+"""The server holds several copies of a write in memory, and limits a value to 1 GB."""
+
+Result = Receipt | Conflict | CorruptRecordError | Literal["retry", "retired"]
+
+_APPLIED, _CONFLICT, _RETRY = b"acr"
+_DELETE: Final = -1
+_ANY_RECORD: Final = b""
+"""A key that stands for the log itself. Only the range of `read_log` contains it."""
+
+_decode_result: Final = msgspec.msgpack.Decoder(tuple[int, bytes, list[tuple[list[PackedRow], list[int]]]]).decode
+_pack_record_start: Final = struct.Struct(">i iii iii iiq iiq").pack
+_NEW_WORK: Final = SpaceClass.NEW_WORK
+
+
+class WriteTooLargeError(Exception):
+    """Raised when a write exceeds the size limit. The batch is not changed."""
+
+
+class Batch(msgspec.Struct):
+    """The writes of one request.
+
+    Attributes:
+        size: The bytes of the records and values.
+        is_closed: Whether no further write may be added.
+    """
+
+    size: int = 0
+    is_closed: bool = False
+    _count: int = 0
+    _stages: list[_Stage] = []
+    _new_work: list[int] = []
+    _changing: list[int] = []
+    _needs_lock: bool = False
+    _bases: dict[frozenset[tuple[int, bytes]], list[int]] = {}
+    _reads: list[bytes] = []
+    _wanted: list[bytes] = []
+    _rewrites: bytes = binary.NULL
+
+    def add(self, write: Write, reads: dict[bytes, bytes] | None = None) -> None:
+        """Add a write. `reads` has the queries behind it, with the SHA-256 hash of each result.
+
+        Raises:
+            WriteTooLargeError: The write is too large.
+        """
+        bodies = list(map(encode, write.records))
+        rewrites = _encode_rewrites(write.rewrites) if write.rewrites else b""
+        size = sum(map(len, bodies)) + len(rewrites)
+        for _, value in write.rows:
+            if value:
+                size += len(value)
+        if size > _WRITE_BYTES_MAX:
+            raise WriteTooLargeError("a write to PostgreSQL is limited to 100 MB; split it into parts")
+
+        number = self._count
+        if not number or not self._stages[-1].add(number, write, bodies):
+            self._stages.append(_Stage())
+            self._stages[-1].add(number, write, bodies)
+        self._count += 1
+        self.size += size
+        if rewrites:
+            # The server applies rewrites last, and a later write could have read a record that they replace.
+            self._rewrites = rewrites
+            self.is_closed = True
+        if bodies or write.rows or rewrites:
+            self._changing.append(number)
+            # A first check without the lock only helps a write that assumes that an effect is new.
+            if reads or write.basis or write.rows or 0 not in write.guards.values():
+                self._needs_lock = True
+        if write.space_class is _NEW_WORK:
+            self._new_work.append(number)
+        if write.basis:
+            self._bases.setdefault(frozenset(write.basis), []).append(number)
+        if reads:
+            for query, digest in reads.items():
+                self._reads.append(
+                    binary.to_composite(binary.integer(number), binary.composite(query), binary.bytea(digest))
+                )
+
+    def reserve(self, write: Write, ranges: Iterable[KeyRange]) -> None:
+        """Reserve `ranges` and the keys that `write` changes, if it has to be tried again. It must be the last write."""
+        changes, _, streams = _changes_of(write, 0)
+        for low, high in {*ranges, *map(key_range, changes), *map(key_range, streams)}:
+            self._wanted.append(
+                binary.to_composite(binary.integer(self._count - 1), binary.bytea(low), binary.bytea(high))
+            )
+
+    def changed_keys(self) -> list[bytes]:
+        """Return the sorted keys of the rows that the writes change."""
+        return sorted([key for stage in self._stages for key in stage.changed_keys()])
+
+    def encode(self, owner: int, number: int, *, reserve_for: int | None, is_first_request: bool) -> bytes:
+        """Return the parameter.
+
+        Args:
+            owner: The handle that sends the batch.
+            number: The batch's number, which is higher than those of the owner's earlier batches.
+            reserve_for: The nanoseconds for which a reservation lasts. With `None`, the owner's reservation is not changed.
+            is_first_request: Whether the server has answered all earlier requests.
+        """
+        needs_lock = self._needs_lock or not is_first_request or reserve_for is not None
+        for stage in self._stages:
+            if stage.counters:
+                needs_lock = True
+        return binary.to_composite(
+            binary.bigint(owner),
+            binary.bigint(number),
+            binary.integer(self._count),
+            binary.composites(list(map(_Stage.encode, self._stages))),
+            binary.integers(self._new_work),
+            binary.composites(list(starmap(_encode_basis, self._bases.items()))) if self._bases else binary.NULL,
+            binary.composites(self._reads) if self._reads else binary.NULL,
+            self._rewrites,
+            binary.composites(self._wanted) if self._wanted else binary.NULL,
+            binary.NULL if reserve_for is None else binary.bigint(reserve_for),
+            binary.NULL if needs_lock else binary.integers(self._changing),
+        )
+
+    def results(self, packed: msgspec.Raw) -> list[Result]:
+        """Return the result of each write."""
+        head, statuses, stage_results = _decode_result(packed)
+        results: list[Result] = []
+        for stage, (rows, counts) in zip(self._stages, stage_results, strict=True):
+            found = {row[0]: row for row in rows}
+            for write, streams in stage.writes:
+                status = statuses[len(results)]
+                if status == _APPLIED:
+                    sequence = 0
+                    for key, count in streams.items():
+                        index = stage.counters[key] - 1
+                        sequence = sequence or counts[index] + 1
+                        counts[index] += count
+                    results.append(Receipt(write, head + 1, sequence))
+                    head += len(write.records)
+                elif status == _CONFLICT:
+                    results.append(_conflict(write, found))
+                elif status == _RETRY:
+                    results.append("retry")
+                else:
+                    results.append("retired")
+        return results
+
+
+class _Stage(msgspec.Struct):
+    """A run of writes in which none checks or changes a row that an earlier one changes.
+
+    As an exception, appends to one stream can share a stage, because the server counts their sequence.
+
+    Attributes:
+        writes: Each write, with the number of operations that it adds to each key in `counters`.
+        counters: The keys in `STREAMS` that operations change, numbered from 1.
+    """
+
+    writes: list[tuple[Write, dict[bytes, int]]] = []
+    counters: dict[bytes, int] = {}
+    _counter_writes: list[int] = []
+    _guards: dict[tuple[bytes, int], int] = {}
+    _guard_writes: list[int] = []
+    _guard_indexes: list[int] = []
+    _records: list[bytes] = []
+    _changes: dict[bytes, int] = {}
+    _change_writes: list[int] = []
+    _values: dict[bytes, bytes] = {}
+
+    def add(self, number: int, write: Write, bodies: list[bytes]) -> bool:
+        """Add a write with its encoded records. Return false, and add nothing, if it depends on an earlier write."""
+        changes, values, streams = _changes_of(write, len(self._records))
+        if self.writes:
+            keys = [*write.guards, *changes]
+            changed = self._changes.keys()
+            if not (changed.isdisjoint(keys) and changed.isdisjoint(streams)):
+                return False
+            if self.counters and not self.counters.keys().isdisjoint(keys):
+                return False
+        self.writes.append((write, streams))
+        guards = self._guards
+        for guard in write.guards.items():
+            self._guard_writes.append(number)
+            self._guard_indexes.append(guards.setdefault(guard, len(guards) + 1))
+        for key in streams:
+            if key not in self.counters:
+                self.counters[key] = len(self.counters) + 1
+                self._counter_writes.append(number)
+        for index, record in enumerate(write.records):
+            self._records.append(self._encode_record(number, record, bodies[index]))
+        self._changes |= changes
+        self._values |= values
+        self._change_writes += [number] * len(changes)
+        return True
+
+    def _encode_record(self, number: int, record: LogRecord, body: bytes) -> bytes:
+        """Return the SQL type `new_record`. For speed, its field count and its numbers are packed in one call."""
+        counter, chained = 0, binary.NULL
+        if type(record) is OperationRecord:
+            counter = self.counters[STREAMS + record.stream.encode()]
+            chained = binary.bytea(chained_fields(record))
+        start = _pack_record_start(
+            10,
+            binary.INTEGER,
+            4,
+            number,
+            binary.INTEGER,
+            4,
+            counter,
+            binary.BIGINT,
+            8,
+            record.at,
+            binary.BIGINT,
+            8,
+            crc32(body),
+        )
+        phase, stream, key = describe(record)
+        return b"".join(
+            (start, _encode_labels(kind_of(record), phase, stream), binary.bytea(key), binary.bytea(body), chained)
+        )
+
+    def changed_keys(self) -> list[bytes]:
+        """Return the keys that `Batch.changed_keys` sorts."""
+        keys = [*self.counters, *self._changes]
+        if self._records:
+            keys.append(_ANY_RECORD)
+        return keys
+
+    def encode(self) -> bytes:
+        """Return the SQL type `stage`."""
+        keys = [*self.counters, *self._changes]
+        return binary.to_composite(
+            binary.byteas(list(map(itemgetter(0), self._guards))),
+            binary.bigints(list(map(itemgetter(1), self._guards))),
+            binary.integers(self._guard_writes),
+            binary.integers(self._guard_indexes),
+            binary.composites(self._records),
+            binary.integers(self._counter_writes + self._change_writes),
+            binary.byteas(keys),
+            binary.byteas(list(map(self._values.get, keys))) if self._values else binary.NULL,
+            binary.integers([*self.counters.values(), *self._changes.values()]),
+            binary.integer(len(self.counters)),
+        )
+
+
+def _changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dict[bytes, bytes], dict[bytes, int]]:
+    """Return the rows that a write changes, if it follows `records_before` records in its stage.
+
+    Returns:
+        Three dictionaries by row key. The first has the number of records after which the head is the row's position, or
+        `_DELETE`. The second has the values. The third has the rows in `STREAMS` that count the write's operations, with
+        the number of these.
+    """
+    changes: dict[bytes, int] = {}
+    values: dict[bytes, bytes] = {}
+    streams: dict[bytes, int] = {}
+    for key, value in write.rows:
+        if value is None:
+            changes[key] = _DELETE
+        else:
+            changes[key] = records_before + len(write.records)
+            values[key] = value
+    keys: tuple[bytes, ...] = ()
+    for number, record in enumerate(write.records, records_before + 1):
+        if type(record) is OperationRecord:
+            key = STREAMS + record.stream.encode()
+            streams[key] = streams.get(key, 0) + 1
+        elif type(record) is ResetRecord:
+            key = STREAMS + record.stream.encode()
+            changes[key] = number
+            values[key] = pack_u64(0)
+        elif keys and getattr(record, "previous", 0) == PRECEDING:
+            changes.update(dict.fromkeys(keys, _DELETE))
+        keys = index_keys(record)
+        for key in keys:
+            changes[key] = number
+    return changes, values, streams
+
+
+@lru_cache(maxsize=256)
+def _encode_labels(kind: str, phase: str | None, stream: bytes | None) -> bytes:
+    return binary.text(kind) + binary.text(phase) + binary.bytea(stream)
+
+
+def _encode_basis(basis: frozenset[tuple[int, bytes]], writes: list[int]) -> bytes:
+    heads, digests = zip(*basis, strict=True)
+    return binary.to_composite(binary.integers(writes), binary.bigints(heads), binary.byteas(digests))
+
+
+def _encode_rewrites(rewrites: Sequence[tuple[int, LogRecord]]) -> bytes:
+    records, rows = [], []
+    for position, record in rewrites:
+        place, body = binary.bigint(position), encode(record)
+        phase, stream, name = describe(record)
+        labels = (binary.text(kind_of(record)), binary.text(phase), binary.bytea(stream), binary.bytea(name))
+        # The sequence and the digest do not change.
+        records.append(
+            binary.to_composite(
+                place,
+                binary.NULL,
+                binary.bigint(record.at),
+                binary.bigint(crc32(body)),
+                binary.NULL,
+                *labels,
+                binary.bytea(body),
+            )
+        )
+        if type(record) is PrunedRecord:
+            rows += [binary.to_composite(place, binary.bytea(key), binary.NULL) for key in index_keys(record)]
+    return binary.composite(binary.to_composite(binary.composites(records), binary.composites(rows)))
+
+
+def _conflict(write: Write, found: dict[bytes, PackedRow]) -> Conflict | CorruptRecordError:
+    try:
+        return Conflict(rows_for(write.guards, [found[key] for key in write.guards if key in found]))
+    except CorruptRecordError as error:
+        return error

@@ -1,0 +1,193 @@
+-- Reads, and the checks that every call shares. Requests are the types below in binary format. Replies are MessagePack.
+--
+-- Clients call only the routines whose names end in the schema version that introduced them.
+--
+-- No name may resolve to an object that another role has created. The schema is therefore not in the search path, and
+-- calls of its routines pass arguments of exactly the declared types, so that no overload can be a better match. A
+-- procedure that commits cannot have a SET clause, so it qualifies built-in names too.
+--
+-- Byte strings use the E'' syntax, which does not depend on standard_conforming_strings.
+
+CREATE FUNCTION :schema.pack(number bigint) RETURNS bytea LANGUAGE sql IMMUTABLE
+RETURN coalesce(E'\\xd3'::bytea || int8send(number), E'\\xc0');
+
+CREATE FUNCTION :schema.pack(data bytea) RETURNS bytea LANGUAGE sql IMMUTABLE
+RETURN coalesce(E'\\xc6'::bytea || int4send(length(data)) || data, E'\\xc0');
+
+CREATE FUNCTION :schema.pack_list(count integer, items bytea) RETURNS bytea LANGUAGE sql IMMUTABLE
+RETURN E'\\xdd'::bytea || int4send(count) || coalesce(items, '');
+
+CREATE FUNCTION :schema.pack_row(
+    key bytea, "position" bigint, value bytea, sequence bigint, checksum bigint, body bytea
+) RETURNS bytea LANGUAGE sql IMMUTABLE
+RETURN E'\\x96'::bytea || :schema.pack(key) || :schema.pack("position") || :schema.pack(value) || :schema.pack(sequence)
+    || :schema.pack(checksum) || :schema.pack(body);
+
+CREATE OR REPLACE FUNCTION :schema.clock() RETURNS bigint LANGUAGE sql
+RETURN (date_part('epoch', clock_timestamp()) * 1e6)::bigint * 1000;
+
+-- The latest state that a handle knows to be durable. failover is null if the handle is read-only.
+CREATE TYPE :schema.witness AS (
+    restored_at bigint, changed_at bigint, head bigint, digest bytea, journal_id text, failover text
+);
+
+-- A call of a Reader method.
+CREATE TYPE :schema.query AS (
+    method text, keys bytea[], low bytea, high bytea, stream bytea, position bigint, count bigint, bytes bigint
+);
+
+CREATE FUNCTION :schema.get_rows(keys bytea[]) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (
+        SELECT :schema.pack_list(count(*)::integer, string_agg(
+            :schema.pack_row(map.key, map.position, value, sequence, checksum, body), '' ORDER BY map.key))
+        FROM :schema.map LEFT JOIN :schema.log ON value IS NULL AND log.position = map.position
+        WHERE map.key = ANY (keys));
+END $$;
+
+CREATE FUNCTION :schema.run_query(q :schema.query) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    positions bigint[];
+BEGIN
+    CASE q.method
+    WHEN 'get' THEN
+        RETURN :schema.get_rows(q.keys);
+    WHEN 'head' THEN
+        RETURN (SELECT :schema.pack(coalesce(max(position), 0)) FROM :schema.log);
+    WHEN 'last_operation' THEN
+        RETURN :schema.pack(coalesce((
+            SELECT position FROM :schema.log
+            WHERE stream >= q.stream AND (stream, position) <= (q.stream, q.position) AND stream <= q.stream
+            ORDER BY stream DESC, position DESC LIMIT 1), 0));
+    WHEN 'scan' THEN
+        RETURN :schema.get_rows(ARRAY(
+            SELECT key FROM (
+                SELECT key, sum(size) OVER (ORDER BY key) - size AS bytes_before FROM (
+                    SELECT key, coalesce(
+                        length(value), (SELECT length(body) FROM :schema.log WHERE position = map.position), 0)
+                    FROM :schema.map WHERE key >= q.low AND key < q.high ORDER BY key LIMIT q.count
+                ) AS page (key, size)
+            ) AS sized WHERE bytes_before < q.bytes));
+    WHEN 'log' THEN
+        positions := ARRAY(
+            SELECT position FROM :schema.log WHERE position > q.position ORDER BY position LIMIT q.count);
+    WHEN 'operations' THEN
+        positions := ARRAY(
+            SELECT position FROM :schema.log WHERE sequence IS NOT NULL AND position > q.position
+            ORDER BY position LIMIT q.count);
+    WHEN 'stream' THEN
+        -- With "stream = q.stream", the planner could filter the whole log in primary key order.
+        positions := ARRAY(
+            SELECT position FROM :schema.log WHERE (stream, position) > (q.stream, q.position) AND stream <= q.stream
+            ORDER BY stream, position LIMIT q.count);
+    END CASE;
+    RETURN (
+        SELECT :schema.pack_list(count(*)::integer, string_agg(
+            :schema.pack_row(''::bytea, position, NULL::bytea, sequence, checksum, body), '' ORDER BY position))
+        FROM (
+            SELECT *, sum(length(body)) OVER (ORDER BY position) - length(body) AS bytes_before
+            FROM :schema.log WHERE position = ANY (positions)
+        ) AS sized WHERE bytes_before < q.bytes);
+END $$;
+
+-- Return the header with the lineage that the server has now.
+CREATE FUNCTION :schema.with_lineage(h :schema.header, failover text) RETURNS :schema.header LANGUAGE plpgsql AS $$
+BEGIN
+    IF pg_is_in_recovery() OR NOT current_setting('fsync')::boolean THEN
+        RAISE 'the server is a standby or has fsync=off' USING ERRCODE = 'read_only_sql_transaction';
+    END IF;
+    -- The path of a catalog contains the OID of its database, and is cheaper to get than a row of pg_database.
+    h.object_ids := split_part(pg_relation_filepath('pg_class'), '/', -2) || '/' || ':schema.log'::regclass::oid;
+    IF failover <> 'unchecked' THEN
+        h.system_id := (pg_control_system()).system_identifier;
+        -- pg_control_checkpoint() still reports the old timeline after a promotion.
+        h.timeline := left(pg_walfile_name(pg_current_wal_lsn()), 8);
+    END IF;
+    RETURN h;
+END $$;
+
+-- Return the current state. Raise JR001 if history may have been lost; a writer then asks for review_history.
+CREATE FUNCTION :schema.checked_state(known :schema.witness) RETURNS :schema.witness LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    s record;
+BEGIN
+    SELECT header AS h, last.digest, coalesce(last.position, 0) AS head,
+        coalesce((SELECT at FROM :schema.receipts ORDER BY at DESC LIMIT 1), 0) AS changed_at
+    INTO STRICT s
+    FROM :schema.header
+        LEFT JOIN (SELECT position, digest FROM :schema.log ORDER BY position DESC LIMIT 1) AS last ON true;
+
+    IF (s.h).oldest_client > 2 OR (s.h).journal_id <> known.journal_id THEN
+        RAISE 'its schema was replaced, or migrated for a newer release' USING ERRCODE = 'JR002';
+    END IF;
+    IF known.failover IS NOT NULL AND NOT :schema.with_lineage(s.h, known.failover) *= s.h THEN
+        RAISE 'the lineage of the database has changed' USING ERRCODE = 'JR001';
+    END IF;
+    -- A later mark already accounts for whatever a writer has lost.
+    IF ((s.h).restored_at <= known.restored_at OR known.failover IS NULL)
+        AND ((s.h).restored_at, s.changed_at, s.digest)
+            IS DISTINCT FROM (known.restored_at, known.changed_at, known.digest)
+    THEN
+        IF (s.h).restored_at < known.restored_at OR s.changed_at < known.changed_at
+            OR known.digest IS DISTINCT FROM (SELECT digest FROM :schema.log WHERE position = known.head)
+        THEN
+            RAISE 'the database has lost commits that this handle has seen' USING ERRCODE = 'JR001';
+        END IF;
+    END IF;
+    RETURN ((s.h).restored_at, s.changed_at, s.head, s.digest, known.journal_id, known.failover);
+END $$;
+
+CREATE FUNCTION :schema.pack_reply(state :schema.witness, result bytea) RETURNS bytea LANGUAGE sql IMMUTABLE
+RETURN E'\\x95'::bytea || :schema.pack((state).restored_at) || :schema.pack((state).changed_at)
+    || :schema.pack((state).head) || :schema.pack((state).digest) || result;
+
+-- A commit is visible shortly before it is durable. The log is sequential, so committing a transaction that has called
+-- this function makes everything durable that was visible before.
+CREATE OR REPLACE FUNCTION :schema.barrier() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    -- A SET clause would end before the commit. A cancelled wait for a standby is only reported as a warning.
+    RETURN setval(':schema.barriers', 1) || set_config('client_min_messages', 'warning', true)
+        || set_config('synchronous_commit',
+            CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true);
+END $$;
+
+CREATE TYPE :schema.response AS (reply bytea, needs_barrier boolean);
+
+-- Answer queries from one snapshot. The planner settings keep a plan that was cached while the tables were small from
+-- scanning them once they are large.
+CREATE FUNCTION :schema.answer_queries(known :schema.witness, queries :schema.query[]) RETURNS :schema.response
+LANGUAGE plpgsql STABLE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+DECLARE
+    state :schema.witness := :schema.checked_state(known);
+    q :schema.query;
+    results bytea := :schema.pack_list(cardinality(queries), ''::bytea);
+BEGIN
+    FOREACH q IN ARRAY queries LOOP
+        results := results || :schema.run_query(q);
+    END LOOP;
+    RETURN (:schema.pack_reply(state, results), NOT state *= known AND NOT pg_is_in_recovery());
+END $$;
+
+-- Read without the barrier, for a caller whose write checks later that the result is still valid.
+CREATE FUNCTION :schema.read_unconfirmed_v2(known :schema.witness, queries :schema.query[]) RETURNS bytea
+LANGUAGE sql STABLE
+RETURN (:schema.answer_queries(known, queries)).reply;
+
+CREATE PROCEDURE :schema.read_v2(known :schema.witness, queries :schema.query[], OUT reply bytea)
+LANGUAGE plpgsql AS $$
+DECLARE
+    response :schema.response := :schema.answer_queries(known, queries);
+BEGIN
+    IF response.needs_barrier THEN
+        IF pg_catalog.current_setting('transaction_read_only')::boolean THEN  -- a common default for reporting roles
+            COMMIT;
+            SET TRANSACTION READ WRITE;
+        END IF;
+        PERFORM :schema.barrier();
+    END IF;
+    COMMIT;
+    reply := response.reply;
+END $$;
