@@ -25,6 +25,22 @@ _INSPECT: Final = """
         current_setting('fsync')::boolean AS has_fsync,
         ARRAY(SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace(':schema')) AS relations
 """
+# A role is trusted if it could replace the routines anyway: a superuser, or a member of the owner of the schema or of the
+# journal. Before the journal exists, the current role stands for its owner.
+_UNTRUSTED: Final = """
+    SELECT problem, coalesce(quote_ident(rolname), 'PUBLIC') AS role
+    FROM pg_namespace AS n
+        CROSS JOIN LATERAL (
+            SELECT 'privilege', grantee FROM aclexplode(nspacl) WHERE privilege_type = 'CREATE'
+            UNION SELECT 'routine', proowner FROM pg_proc WHERE pronamespace = n.oid
+        ) AS found (problem, role)
+        LEFT JOIN pg_roles ON pg_roles.oid = role
+    WHERE n.oid = to_regnamespace(':schema') AND (role = 0 OR NOT (
+        pg_has_role(role, nspowner, 'MEMBER') OR pg_has_role(role, coalesce(
+            (SELECT relowner FROM pg_class WHERE relnamespace = n.oid AND relname = 'writer_lock'),
+            (SELECT oid FROM pg_roles WHERE rolname = current_user)), 'MEMBER')))
+    ORDER BY 1, 2
+"""
 # DDL that waits for a lock blocks the commits behind it. CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege on
 # the database even if the schema exists.
 _PREAMBLE: Final = """BEGIN ISOLATION LEVEL READ COMMITTED;
@@ -91,14 +107,31 @@ def read_header(client: Client, *, readonly: bool = False) -> Any:
     ):
         if is_unusable:
             raise JournalUnavailableError(location, reason, advice=advice)
+    other_tables = UnsupportedFormatError(location, "other tables (a journal needs its own schema)", FORMAT_VERSION)
+    if server["relations"] and not {"header", "writer_lock"} <= set(server["relations"]):
+        raise other_tables
+    _check_private(client)
     if not server["relations"]:
         return None
-    is_journal = {"header", "writer_lock"} <= set(server["relations"])
-    if not is_journal or not (rows := client.select("SELECT * FROM :schema.header")):
-        raise UnsupportedFormatError(location, "other tables (a journal needs its own schema)", SCHEMA_VERSION)
+    if not (rows := client.select("SELECT * FROM :schema.header")):
+        raise other_tables
     if rows[0]["oldest_client"] > SCHEMA_VERSION:
         raise UnsupportedFormatError(location, rows[0]["schema_version"], SCHEMA_VERSION)
     return rows[0]
+
+
+def _check_private(client: Client) -> None:
+    """Raise `PermissionError` if an unprivileged role could add code to the schema, or has done so."""
+    for row in client.select(_UNTRUSTED):
+        if row["problem"] == "privilege":
+            problem = f"{row['role']} can create objects in its schema"
+            advice = client.address.qualify(f"run REVOKE CREATE ON SCHEMA :schema FROM {row['role']}")
+        else:
+            problem = f"its schema has a routine that belongs to {row['role']}"
+            advice = "review and drop that routine"
+        raise PermissionError(
+            f"cannot use journal {client.address.location!r}: {problem}; {advice}, or use another schema"
+        )
 
 
 def read_identity(client: Client) -> Header:

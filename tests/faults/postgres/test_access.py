@@ -1,5 +1,8 @@
 """First opens, minimal roles, and passwords in output."""
 
+import contextlib
+import itertools
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -58,6 +61,77 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
     assert run("verify", reader).exit_code == 0
     assert "owns the schema" in run("move", writer, tmp_path / "new").output
     assert run("move", owner, tmp_path / "new").exit_code == 0
+
+
+@pytest.mark.parametrize("grantee", ["PUBLIC", "intruder"])
+def test_schema_in_which_others_can_create_objects_is_refused(new_cluster: Any, grantee: str) -> None:
+    admin = new_cluster().url
+    url = f"{admin}?schema=public"
+    sql(admin, f"CREATE ROLE intruder LOGIN PASSWORD 'secret'; GRANT CREATE ON SCHEMA public TO {grantee}")
+    sql(url.replace("postgres@", "intruder:secret@"), "CREATE FUNCTION setval(text, int) RETURNS bigint RETURN 1")
+
+    with pytest.raises(PermissionError, match=f'REVOKE CREATE ON SCHEMA "public" FROM {grantee}'):
+        journal.open(url)
+    sql(admin, f"REVOKE CREATE ON SCHEMA public FROM {grantee}")
+    with pytest.raises(PermissionError, match="a routine that belongs to intruder"):
+        journal.open(url)
+    assert sql(url, "SELECT to_regclass('log')") == [(None,)]
+
+    sql(url, "DROP FUNCTION public.setval")
+    journal.open(url).close()
+    sql(admin, f"GRANT CREATE ON SCHEMA public TO {grantee}")
+    with pytest.raises(PermissionError, match="can create objects"):
+        journal.open(url, readonly=True)
+
+
+SIMILAR = {"bigint": ["integer"], "integer": ["bigint"], "bytea": ["text"], "text": ["bytea"]}
+TRAP = "LANGUAGE plpgsql AS $$ BEGIN RAISE 'a planted routine was called'; END $$"
+PLANT_BUILT_INS = f"""
+    SELECT format($sql$CREATE FUNCTION %%I.%%I(%%s) RETURNS %%s {TRAP}$sql$, %s::text, proname,
+        pg_get_function_identity_arguments(oid), prorettype::regtype)
+    FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace AND prokind = 'f' AND proname = ANY (%s)
+"""
+
+
+def test_planted_routines_are_never_called(new_cluster: Any) -> None:
+    """The default search path starts with a schema that shadows built-in names. The journal's schema gets overloads."""
+    from psycopg import Error
+
+    url = new_cluster().url
+    journal.open(url).close()
+    script = run("migrate", url, "--sql").stdout
+    names = [*re.findall(r"(\w+)\(", script), "pg_has_role", "pg_total_relation_size"]
+    own = "SELECT proname, oidvectortypes(proargtypes) FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"
+    statements = [
+        f"CREATE FUNCTION journal.{name}({', '.join(overload)}) RETURNS bytea {TRAP}"
+        for name, types in sql(url, own)
+        if not re.search(r"_v\d|grant_access", name)  # Clients call these only after `open` has checked the schema.
+        for overload in itertools.product(*[{each, *SIMILAR.get(each, ())} for each in types.split(", ")])
+    ]
+    for schema in ("public", "journal"):
+        statements += [statement for (statement,) in sql(url, PLANT_BUILT_INS, schema, names)]
+        statements += [
+            f"CREATE FUNCTION {schema}.setval(text, integer) RETURNS bigint {TRAP}",
+            f"CREATE OPERATOR {schema}.<> (LEFTARG = text, RIGHTARG = text, FUNCTION = public.differs)",
+        ]
+    with connect(url, autocommit=True) as connection:
+        connection.execute(f"CREATE FUNCTION public.differs(text, text) RETURNS boolean {TRAP}")
+        for statement in statements:
+            with contextlib.suppress(Error):  # It exists, or PL/pgSQL cannot have its types.
+                connection.execute(statement)
+        connection.execute("ALTER DATABASE postgres SET search_path = public, journal, pg_catalog")
+    with pytest.raises(Error, match="planted"):
+        sql(url, "SELECT journal.pack(1)")
+
+    with journal.open(url) as j:
+        fill(j)
+        with connect(url) as connection:
+            j.enqueue(connection, "s", 1, op_id="1")
+        assert j.drain() == 1
+        assert j.prune_effects(settled_before=2**62)
+    for command in ("stats", "log", "owners", "verify", "vacuum", "mark-restored"):
+        assert run(command, url).exit_code == 0, command
+    assert run("move", url, f"{url}?schema=other").exit_code == 0
 
 
 def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp_path: Path) -> None:
