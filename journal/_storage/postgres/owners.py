@@ -18,6 +18,8 @@ from journal._storage.postgres.session import MANAGE
 
 HEARTBEAT_SECONDS: Final = 5.0
 """The interval between heartbeats. It is a quarter of the header's `silent_after`, after which an owner is silent."""
+RETRY_SECONDS: Final = 1.0
+"""The interval after a heartbeat has failed, so that an outage ends for all owners at about the same time."""
 
 
 class Owner(msgspec.Struct, frozen=True):
@@ -32,7 +34,7 @@ class Owner(msgspec.Struct, frozen=True):
 
 
 class Heartbeat:
-    """A handle's owner ID, and its estimate of the server's clock."""
+    """A handle's owner ID, its estimate of the server's clock, and the time since which it has been connected."""
 
     def __init__(self, client: Client, *, readonly: bool) -> None:
         self.owner = 0 if readonly else secrets.randbits(62) + 1
@@ -42,6 +44,8 @@ class Heartbeat:
         self._row = to_jsonb(row)
         self._action = b"open"  # Only the first heartbeat is flushed. If a crash lost it, the owner would seem silent.
         self._offset = time.time_ns() - _platform.uptime_ns()
+        self._answered_at: int | None = None  # when the last answered heartbeat was sent; `None` after a failure
+        self._reconnected_at: int | None = None
 
     def now(self) -> int:
         """Return the server's time in nanoseconds since the epoch, to within one round trip."""
@@ -53,7 +57,37 @@ class Heartbeat:
         sent = _platform.uptime_ns()
         server = int.from_bytes(self._client.execute(sql, parameters, seconds))
         self._offset = min(max(self._offset, server - _platform.uptime_ns()), server - sent)
+        if self._action == b"heartbeat" and not self._is_connected():
+            self._reconnected_at = _platform.uptime_ns()
+        self._answered_at = sent
         self._action = b"heartbeat"
+
+    def note_failure(self) -> None:
+        """Record that a heartbeat has failed even on a new connection."""
+        self._answered_at = None
+
+    def may_be_excused(self, asked_at: int) -> bool:
+        """Return whether an owner may have appeared silent only because of an outage that also affected this handle.
+
+        That is so until the handle has been connected for a full silence period.
+
+        Args:
+            asked_at: The value of `uptime_ns` before the owner's status was read.
+        """
+        if not self.owner:
+            return False  # A read-only handle sends no heartbeats, and takes over nothing.
+        connected_ns = 0
+        if self._is_connected():
+            if self._reconnected_at is None:
+                return False
+            connected_ns = max(asked_at - self._reconnected_at, 0)
+        (row,) = self._client.select("SELECT extract(epoch FROM silent_after) AS seconds FROM :schema.header")
+        return bool(connected_ns < row["seconds"] * 1e9)
+
+    def _is_connected(self) -> bool:
+        # An overdue heartbeat reveals an outage that no failure has shown yet, and also a suspension of this process.
+        answered_at = self._answered_at
+        return answered_at is not None and _platform.uptime_ns() - answered_at < 2 * HEARTBEAT_SECONDS * 1e9
 
 
 def read_owners(client: Client, owner: int | None = None) -> list[Owner]:

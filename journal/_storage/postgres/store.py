@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from journal import _platform
 from journal._storage.lmdb.endpoint import write_backup
 from journal._storage.postgres import owners
 from journal._storage.postgres.binary import to_array, to_jsonb
@@ -109,12 +110,15 @@ class PostgresStore(QueryReader):
         return _UnconfirmedReader(partial(self._fetch_unconfirmed, basis))
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
+        asked_at = _platform.uptime_ns()
         with self._read_slot():
             found = owners.read_owners(self.client, owner)
-        for row in found:
-            is_silent = row.status == "silent" and owner != self.owner
-            return None if row.status == "ended" and owner != self.owner else OwnerStatus(row.pid, is_silent, row.host)
-        return OwnerStatus(0, is_silent=owner != self.owner)
+            status, pid, host = "silent", 0, None
+            if found:
+                status, pid, host = found[0].status, found[0].pid, found[0].host
+            if owner == self.owner or (status == "silent" and self._heartbeat.may_be_excused(asked_at)):
+                status = "alive"
+        return None if status == "ended" else OwnerStatus(pid, status == "silent", host)
 
     def list_owners(self) -> list[owners.Owner]:
         """Return all owners, oldest first."""
@@ -150,13 +154,25 @@ class PostgresStore(QueryReader):
 
     @staticmethod
     def _send_heartbeats(reference: Callable[[], PostgresStore | None], stopped: threading.Event) -> None:
-        while not stopped.wait(owners.HEARTBEAT_SECONDS) and (self := reference()):
-            with contextlib.suppress(StatementError, JournalError):
-                self.client.retry(self._heartbeat.send, seconds=0)
-                # Let an idle handle detect lost history too.
-                self.session.send(READ, self.session.witness, to_array([HEAD_QUERY]), REPLY_SECONDS)
-                self.on_heartbeat()
+        seconds = owners.HEARTBEAT_SECONDS
+        while not stopped.wait(seconds) and (self := reference()):
+            seconds = owners.HEARTBEAT_SECONDS
+            if not self._send_heartbeat():
+                seconds = min(seconds, owners.RETRY_SECONDS)
             del self  # so that a handle that was never closed can be collected
+
+    def _send_heartbeat(self) -> bool:
+        """Send a heartbeat, and return whether the server answered."""
+        try:
+            self.client.retry(self._heartbeat.send, seconds=0)
+        except (StatementError, JournalError):
+            self._heartbeat.note_failure()
+            return False
+        with contextlib.suppress(StatementError, JournalError):
+            # Let an idle handle detect lost history too.
+            self.session.send(READ, self.session.witness, to_array([HEAD_QUERY]), REPLY_SECONDS)
+            self.on_heartbeat()
+        return True
 
     def count(self, prefix: bytes) -> int:
         condition = f"key >= {to_literal(prefix)} AND key < {to_literal(prefix_end(prefix))}"
