@@ -199,7 +199,9 @@ class Write(msgspec.Struct, gc=False):
             that the next one supersedes (`PRECEDING`) gets no rows.
         rows: Data rows to put, and rows to delete (`None`). The writer deletes the index rows of superseded records.
         rewrites: Records that replace those at the given positions and keep their digests in the chain: the same record
-            without content, or a `PrunedRecord`. For the latter, the store puts index rows and may merge ranges.
+            without content, or a `PrunedRecord`. For the latter, the store sets `first`, puts index rows, merges runs, and
+            removes an operation from its stream; a stream's last operation must stay. A record that another write has
+            pruned meanwhile is left as it is, except that a `PrunedRecord` can replace the one that ends a run.
         answer: Any value that a `Decision` passes back to its caller.
         incarnation: The ID of the last restore that the caller knew of. If the journal has been marked as restored
             again, a write that opens an intent results in a `Conflict`.

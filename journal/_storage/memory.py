@@ -9,12 +9,14 @@ import secrets
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Any, NoReturn
 
 import msgspec
 
 from journal import _store
 from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
+from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
 from journal.errors import JournalClosedError
 from journal.values import Finding
 
@@ -32,6 +34,7 @@ class MemoryStore:
         self.closed_reason: str | None = None
         self._lock = threading.RLock()
         self._log: list[Any] = []
+        """The records in order. A run of pruned records is `None` before its last position."""
         self._rows: dict[bytes, tuple[int, bytes | None]] = {}
         """By key, the position and the value. A row that has a record has no value."""
         self._sorted_keys: list[bytes] = []
@@ -63,7 +66,12 @@ class MemoryStore:
 
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         with self._snapshot():
-            return [_store.Row(b"", *entry) for entry in enumerate(self._log[after : after + limit], after + 1)]
+            return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
+
+    def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
+        for index in range(after, len(self._log)):
+            if self._log[index] is not None:
+                yield index + 1, self._log[index]
 
     def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         with self._snapshot():
@@ -103,12 +111,27 @@ class MemoryStore:
                 self._put(key, len(self._log) + len(write.records), value)
         for record in write.records:
             self._append(record)
-        for position, record in write.rewrites:
-            self._log[position - 1] = record
-            for key in _store.index_keys(record) if isinstance(record, PrunedRecord) else ():
-                self._put(key, position)
+        if write.rewrites:
+            self._rewrite(write.rewrites)
         sequences = (record.sequence for record in self._log[first - 1 :] if isinstance(record, OperationRecord))
         return _store.Receipt(write, first, next(sequences, 0))
+
+    def _rewrite(self, rewrites: Rewrites) -> None:
+        stored, reached = {}, -1
+        for wanted in affected_positions(rewrites):
+            if wanted > reached:
+                reached, record = next(self._records(max(wanted - 1, 0)), (wanted, None))
+                if isinstance(record, PrunedRecord):
+                    stored[reached] = record
+        plan = plan_rewrites(rewrites, stored, len(self._log))
+        for position in [*plan.records, *plan.removed]:
+            old, new = self._log[position - 1], plan.records.get(position)
+            self._log[position - 1] = new
+            if isinstance(old, OperationRecord) and not isinstance(new, OperationRecord):
+                for positions in (self._operations[old.stream], self._operations[None]):
+                    del positions[bisect.bisect_left(positions, position)]
+        for key, position in plan.rows.items():
+            self._put(key, position)
 
     def _append(self, record: LogRecord) -> None:
         position = len(self._log) + 1
@@ -167,7 +190,7 @@ class MemoryStore:
 
     def verify(self) -> Iterator[Finding]:
         with self._snapshot():
-            log = dict(enumerate(self._log, 1))
+            log = dict(self._records(0))
             actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
         current = log.keys() - {_store.superseded(*entry) for entry in log.items()}
         expected = {(key, position) for position in current for key in _store.index_keys(log[position])}

@@ -244,6 +244,64 @@ def test_rewrite_replaces_a_record_and_keeps_the_chain(store: Store) -> None:
     assert [row and row.record for row in store.get([STEPS + KEY, PRUNED + digest(STEPS + KEY)])] == [None, tombstone]
 
 
+def prune(store: Store, *positions: int, tombstone: int = 0) -> Write:
+    """Return the write that prunes records, and deletes their rows."""
+    records = [row for row in store.read_log(0, 100) if row.position in positions]
+    rewrites = [(each, PrunedRecord(each, 6, bytes(16) if each == tombstone else None)) for each in positions]
+    return Write(rows=[(key, None) for row in records for key in index_keys(row.record)], rewrites=rewrites)
+
+
+def runs(store: Store) -> list[tuple[int, int]]:
+    return [(row.record.first, row.position) for row in store.read_log(0, 100) if type(row.record) is PrunedRecord]
+
+
+def add_steps(store: Store, count: int) -> None:
+    commit(store, Write(records=[StepRecord(KEY + b"%d" % number, 5, b"1") for number in range(count)]))
+
+
+@pytest.mark.parametrize("writes", ["2 3 4 5 6 7", "7 6 5 4 3 2", "4 2 6 3 7 5", "234567", "26 357 4"])
+def test_pruned_records_merge_up_to_a_tombstone_or_the_last_record(store: Store, writes: str) -> None:
+    add_steps(store, 7)
+
+    commit(store, *[prune(store, *map(int, positions), tombstone=4) for positions in writes.split()])
+
+    assert runs(store) == [(2, 4), (5, 6), (7, 7)]
+    assert [row.position for row in store.read_log(2, 2)] == [4, 6]
+    assert store.get([PRUNED + bytes(16)]) == [Row(PRUNED + bytes(16), 4, PrunedRecord(2, 6, bytes(16)))]
+
+
+def test_outdated_rewrites_leave_a_run_intact(store: Store) -> None:
+    add_steps(store, 7)
+    commit(store, prune(store, 4, tombstone=4))
+    forget, late = prune(store, 4), prune(store, 1, 2)
+    erase = Write(rewrites=[(position, StepRecord(KEY, 5, b"")) for position in (3, 5)])
+
+    commit(store, prune(store, 2, 3, 5), forget, late, erase)
+
+    assert runs(store) == [(1, 5)]
+
+
+def test_conflicting_write_rewrites_nothing(store: Store) -> None:
+    add_steps(store, 3)
+
+    (result,) = commit(store, replace(prune(store, 1, 2), guards={OPEN + KEY: 1}))
+
+    assert (result, runs(store)) == (Conflict([None]), [])
+
+
+@pytest.mark.parametrize("pruned", [(1,), (2, 3), (4,), (1, 2, 3, 4, 5)])
+def test_pruned_operations_leave_their_stream(store: Store, pruned: tuple[int, ...]) -> None:
+    commit(store, Write(records=[operation("a", name) for name in "1234"]), Write(records=[operation("b", "5")]))
+    commit(store, Write(records=[operation("a", "6")]), Write(records=[operation("b", "7")]))
+
+    commit(store, prune(store, *pruned))
+
+    kept = [position for position in range(1, 8) if position not in pruned]
+    assert op_ids(store, None) == list(map(str, kept))
+    assert op_ids(store, "a") == [str(position) for position in kept if position not in (5, 7)]
+    assert store.last_operation("a", 4) == max([position for position in kept if position <= 4], default=0)
+
+
 def test_own_owner_is_alive(store: Store) -> None:
     status = store.owner_status(store.owner)
 

@@ -14,7 +14,7 @@ from journal import _platform, _store
 from journal._limits import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
-from journal._storage.lmdb import backup, files, format as lmdb_format, locks, pages, vacuum, verify
+from journal._storage.lmdb import backup, files, format as lmdb_format, locks, pages, ranges, vacuum, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore, create_journal, first_rows
@@ -155,11 +155,20 @@ def _put_log(snapshot: Snapshot, after: int, page: list[LogItem]) -> None:
     for position, record, body, link in page:
         key, is_operation = lmdb_format.log_key(position), isinstance(record, OperationRecord)
         if is_operation and key not in old:
-            vacuum.extend_range(snapshot, record.stream, position)
+            ranges.extend(snapshot, record.stream, position)
         value = lmdb_format.with_checksum(
             key, (lmdb_format.encode_body(position, record) if is_operation else body) + link
         )
+        if not is_operation and key in old:
+            _forget_operation(snapshot, key, old[key])
         if old.pop(key, None) != value:
             snapshot.txn.put(key, value)
-    for key in old:
+    for key, value in old.items():
+        _forget_operation(snapshot, key, value)
         snapshot.txn.delete(key)
+
+
+def _forget_operation(snapshot: Snapshot, key: bytes, value: bytes) -> None:
+    """Update `RANGES` if an earlier copy has left an operation that the source has pruned since."""
+    if value and value[0] == lmdb_format.OPERATION_MARK:
+        ranges.remove(snapshot, lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE, value)

@@ -13,7 +13,7 @@ from typing import Final
 
 from journal import _platform, _store
 from journal._records import OperationRecord, ResetRecord, RestoredRow
-from journal._storage.lmdb import files, format as lmdb_format, locks, verify
+from journal._storage.lmdb import files, format as lmdb_format, locks, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal.errors import CorruptRecordError
@@ -112,11 +112,4 @@ def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
                 place + _store.pack_u64(getattr(record, "sequence", 0)),
             )
         if isinstance(record, OperationRecord):
-            extend_range(snapshot, record.stream, position)
-
-
-def extend_range(snapshot: Snapshot, stream: str, position: int) -> None:
-    """Add a stream's next operation to `RANGES`."""
-    prefix, place = lmdb_format.range_prefix(stream), _store.pack_u64(position)
-    first = snapshot.txn.pop(prefix + _store.pack_u64(position - 1)) or place
-    put_row(snapshot, prefix + place, first[:8])
+            ranges.extend(snapshot, record.stream, position)

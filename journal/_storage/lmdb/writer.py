@@ -12,9 +12,10 @@ import msgspec
 from msgspec import Raw
 
 from journal import _store
-from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
-from journal._storage.lmdb import format as lmdb_format
+from journal._records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
+from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
+from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
 from journal.errors import CorruptRecordError
 
 _LARGE_BYTES: Final = 1_500
@@ -178,47 +179,40 @@ class Batch(msgspec.Struct):
             changes.clear()
             log.clear()
 
-    def _rewrite(self, snapshot: Snapshot, rewrites: Sequence[tuple[int, LogRecord]]) -> None:
+    def _rewrite(self, snapshot: Snapshot, rewrites: Rewrites) -> None:
         txn = snapshot.txn
+        plan = plan_rewrites(rewrites, _read_pruned(snapshot, affected_positions(rewrites)), self.head)
         values = {}
-        for position, record in rewrites:
-            # LMDB merges pages when rows are deleted, but not when they shrink. So delete all of them first.
+        # LMDB merges pages when rows are deleted, but not when they shrink. So delete all of them first.
+        for position in sorted([*plan.records, *plan.removed]):
             key = lmdb_format.log_key(position)
             old = txn.pop(key) or b""
             if not lmdb_format.is_valid(key, old):
                 raise CorruptRecordError(position, "it cannot be read")
-            values[key] = lmdb_format.with_checksum(
-                key, lmdb_format.encode_body(position, record) + old[lmdb_format.LINK]
-            )
-            if len(values[key]) > _LARGE_BYTES:
-                self.large.append(len(values[key]))
-            for key in _store.index_keys(record) if isinstance(record, PrunedRecord) else ():
-                self._changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
-        txn.cursor().putmulti(sorted(values.items()))
-        self.touched += 2 * len(values)
-        for position, record in rewrites:
-            if isinstance(record, PrunedRecord):
-                self._merge_into_next(txn, record.first - 1)
-                self._merge_into_next(txn, position)
+            record = plan.records.get(position)
+            if old[0] == lmdb_format.OPERATION_MARK and type(record) is not OperationRecord:
+                ranges.remove(snapshot, position, old)
+                self.touched += 2
+            if record is not None:
+                content = lmdb_format.encode_body(position, record) + old[lmdb_format.LINK]
+                values[key] = lmdb_format.with_checksum(key, content)
+                if len(values[key]) > _LARGE_BYTES:
+                    self.large.append(len(values[key]))
+        txn.cursor().putmulti(values.items())
+        self.touched += 2 * len(values) + len(plan.removed)
+        for key, position in plan.rows.items():
+            self._changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
 
-    def _merge_into_next(self, txn: Any, position: int) -> None:
-        """Merge the `PrunedRecord` at `position` into the next one, if they are adjacent and the first has no `key`."""
-        cursor = txn.cursor()
-        if not cursor.set_key(lmdb_format.log_key(position)):
-            return
-        key, value = cursor.item()
-        cursor.next()
-        next_key, next_value = cursor.item()
-        # The last record is never merged, so that `Snapshot.tail` can infer its position if it is corrupt.
-        if (
-            not lmdb_format.is_valid(key, value)
-            or not lmdb_format.is_valid(next_key, next_value)
-            or lmdb_format.from_bytes(next_key) == lmdb_format.LOG_BASE + self.head
-        ):
-            return
-        match lmdb_format.decode_records([value, next_value]):
-            case [PrunedRecord(key=None, first=first), PrunedRecord() as following] if following.first == position + 1:
-                body = _store.encode(msgspec.structs.replace(following, first=first))
-                txn.put(next_key, lmdb_format.with_checksum(next_key, body + next_value[lmdb_format.LINK]))
-                txn.delete(key)
-                self.touched += 1
+
+def _read_pruned(snapshot: Snapshot, positions: list[int]) -> dict[int, PrunedRecord]:
+    """Return the valid pruned records among the first records at or after each position."""
+    cursor = snapshot.txn.cursor()
+    found = {}
+    for position in positions:
+        if position and cursor.set_range(lmdb_format.log_key(position)):
+            key, value = cursor.item()
+            if lmdb_format.is_valid(key, value) and value[0] != lmdb_format.OPERATION_MARK:
+                (record,) = lmdb_format.decode_records([value])
+                if type(record) is PrunedRecord:
+                    found[lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE] = record
+    return found

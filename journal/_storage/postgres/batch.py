@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import lru_cache
 from itertools import starmap
 from operator import itemgetter
@@ -12,10 +12,11 @@ from zlib import crc32
 
 import msgspec
 
-from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord, kind_of
+from journal._records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, describe
 from journal._storage.postgres.reader import KeyRange, key_range, rows_for
+from journal._storage.rewrites import RewritePlan
 from journal._store import (
     STREAMS,
     Conflict,
@@ -68,14 +69,19 @@ class Batch(msgspec.Struct):
     _wanted: list[bytes] = []
     _rewrites: bytes = binary.NULL
 
-    def add(self, write: Write, reads: dict[bytes, bytes] | None = None) -> None:
-        """Add a write. `reads` has the queries behind it, with the SHA-256 hash of each result.
+    def add(self, write: Write, reads: dict[bytes, bytes] | None, plan: RewritePlan | None) -> None:
+        """Add a write.
+
+        Args:
+            write: The write.
+            reads: The queries behind the write, with the SHA-256 hash of each result.
+            plan: The changes that apply its rewrites, if it has any.
 
         Raises:
             WriteTooLargeError: The write is too large.
         """
         bodies = list(map(encode, write.records))
-        rewrites = _encode_rewrites(write.rewrites) if write.rewrites else b""
+        rewrites = _encode_rewrites(plan) if plan else b""
         size = sum(map(len, bodies)) + len(rewrites)
         for _, value in write.rows:
             if value:
@@ -313,13 +319,13 @@ def _encode_basis(basis: frozenset[tuple[int, bytes]], writes: list[int]) -> byt
     return binary.to_composite(binary.integers(writes), binary.bigints(heads), binary.byteas(digests))
 
 
-def _encode_rewrites(rewrites: Sequence[tuple[int, LogRecord]]) -> bytes:
-    records, rows = [], []
-    for position, record in rewrites:
+def _encode_rewrites(plan: RewritePlan) -> bytes:
+    records = []
+    for position, record in plan.records.items():
         place, body = binary.bigint(position), encode(record)
         phase, stream, name = describe(record)
         labels = (binary.text(kind_of(record)), binary.text(phase), binary.bytea(stream), binary.bytea(name))
-        # The sequence and the digest do not change.
+        # The server keeps the digest, and the sequence of an operation.
         records.append(
             binary.to_composite(
                 place,
@@ -331,9 +337,12 @@ def _encode_rewrites(rewrites: Sequence[tuple[int, LogRecord]]) -> bytes:
                 binary.bytea(body),
             )
         )
-        if type(record) is PrunedRecord:
-            rows += [binary.to_composite(place, binary.bytea(key), binary.NULL) for key in index_keys(record)]
-    return binary.composite(binary.to_composite(binary.composites(records), binary.composites(rows)))
+    rows = [
+        binary.to_composite(binary.bigint(position), binary.bytea(key), binary.NULL)
+        for key, position in plan.rows.items()
+    ]
+    fields = (binary.composites(records), binary.bigints(plan.removed), binary.composites(rows))
+    return binary.composite(binary.to_composite(*fields))
 
 
 def _conflict(write: Write, found: dict[bytes, PackedRow]) -> Conflict | CorruptRecordError:

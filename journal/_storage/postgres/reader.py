@@ -66,6 +66,11 @@ class QueryReader:
     def last_operation(self, stream: str, through: int) -> int:
         return int(self._fetch_stream("last_operation", stream, through, 1))
 
+    def read_pruned(self, positions: Sequence[int]) -> dict[int, PrunedRecord]:
+        """Return the valid pruned records among the first records at or after each position."""
+        query = encode_query("pruned", positions=positions, bytes_max=_BIGINT_MAX)
+        return {row.position: row.record for row in map(load_row, self.fetch(query, ())) if row.problem is None}
+
     def _fetch_stream(self, method: str, stream: str, position: int, limit: int) -> Any:
         query = encode_query(method, stream=stream.encode(), position=position, count=limit)
         return self.fetch(query, [key_range(STREAMS + stream.encode())])
@@ -95,6 +100,8 @@ def encode_query(
     stream: bytes | None = None,
     position: int = 0,
     count: int = 0,
+    bytes_max: int = PAGE_BYTES_MAX,
+    positions: Sequence[int] = (),
 ) -> bytes:
     """Return a value of the SQL type `query`."""
     return binary.to_composite(
@@ -105,7 +112,8 @@ def encode_query(
         binary.bytea(stream),
         binary.bigint(min(position, _BIGINT_MAX)),
         binary.bigint(count),
-        binary.bigint(PAGE_BYTES_MAX),
+        binary.bigint(bytes_max),
+        binary.bigints(positions) if positions else binary.NULL,
     )
 
 

@@ -31,6 +31,7 @@ from journal._storage.postgres.client import (
 )
 from journal._storage.postgres.decisions import DecisionReader, DependencyError, Results, prefetch
 from journal._storage.postgres.session import COMMIT, ServerSession, Witness
+from journal._storage.rewrites import affected_positions, plan_rewrites
 from journal._store import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
 from journal.errors import JournalBusyError, JournalClosedError, JournalFullError, JournalUnavailableError
 
@@ -121,8 +122,13 @@ class Writer:
             if self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write):
                 entry.pending.result = Conflict(reader.get(list(write.guards)))
                 continue
+            plan = None
+            if write.rewrites:
+                recorder = recorder or DecisionReader(self._session, results, [])
+                stored = recorder.read_pruned(affected_positions(write.rewrites))
+                plan = plan_rewrites(write.rewrites, stored, self._session.witness.head + len(write.records))
             try:
-                batch.add(write, recorder.reads if recorder else None)
+                batch.add(write, recorder.reads if recorder else None, plan)
             except WriteTooLargeError as error:
                 entry.pending.result = ValueError(str(error))
                 cache.clear()

@@ -13,8 +13,10 @@ from typing import Any
 import pytest
 
 import journal
+from journal._records import PrunedRecord
 from journal._runtime.locations import move
 from journal._storage.lmdb import endpoint
+from journal._store import Pending, Write, identity_key
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql
 
@@ -89,6 +91,25 @@ def test_move_killed_before_each_write_resumes_and_never_leaves_two_writable_jou
         if not was_killed:
             break
     assert [state for state, _ in itertools.groupby(states)] == [(True, False), (False, False), (False, True)]
+
+
+def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) -> None:
+    source, target = new_pair()
+    with journal.open(source, state=COUNT) as j:
+        *old, _ = j.append_all("many", [(name, 1) for name in "abcd"])
+    with in_use(source), pytest.raises(journal.JournalBusyError):
+        move(source, target)
+    with journal.open(source) as j:
+        rows = [(identity_key("many", 1, each.op_id), None) for each in old]
+        rewrites = [(each.position, PrunedRecord(each.position, 1)) for each in old]
+        j._handle.group.commit([Pending(Write(rows=rows, rewrites=rewrites))])
+    expected = contents(source)
+
+    move(source, target)
+
+    assert contents(target) == expected
+    with journal.open(target) as j:
+        assert [each.op_id for each in j.read("many")] == ["d"]
 
 
 def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) -> None:

@@ -14,10 +14,7 @@ from journal import (
 )
 from journal._records import CONTENT_FIELDS, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import LINK, decode_records, log_key
-from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
-    STEPS,
-    Write,
     chain,
     digest,
 )
@@ -34,7 +31,7 @@ from tests.support.golden import (
     replica_rows,
 )
 from tests.support.journals import accept
-from tests.support.lmdb_files import OpenStore, commit, read_rows, step
+from tests.support.lmdb_files import OpenStore, read_rows
 from tests.support.stubs import unused
 
 
@@ -92,17 +89,6 @@ def test_effect_takes_at_most_450_bytes(path: Path) -> None:
                 accept(j, generator.randbytes(20).hex(), "p" * 40)
             sizes.append(j.stats().used_bytes)
     assert (sizes[1] - sizes[0]) / 2_000 <= 450
-
-
-@pytest.mark.parametrize("order", [(2, 3, 4, 5, 6), (6, 5, 4, 3, 2), (4, 2, 6, 3, 5)])
-def test_pruned_records_merge_up_to_a_tombstone(store: LmdbStore, order: tuple[int, ...]) -> None:
-    commit(store, *map(step, "123456"))
-    for position in order:
-        record = PrunedRecord(position, 0, bytes(16) if position == 4 else None)
-        commit(store, Write(rows=[(b"%b%d" % (STEPS, position), None)], rewrites=[(position, record)]))
-        assert list(store.verify()) == []
-    assert [(row.record.first, row.position) for row in store.read_log(1, 10)] == [(2, 4), (5, 5), (6, 6)]
-    assert store.read_log(2, 1)[0].position == 4
 
 
 def test_app_writes_the_golden_rows(tmp_path: Path) -> None:

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed, _platform
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
-from journal._records import StepRecord
+from journal._records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import (
     CURSORS,
@@ -183,6 +183,39 @@ def test_receipts_of_a_busy_owner_are_deleted(open_journal: Open, postgres_url: 
     assert sql(postgres_url, "SELECT count(*) FROM receipts") == [(6,)]
 
 
+def test_opening_deletes_expired_owners_unless_they_are_needed(open_journal: Open, postgres_url: str) -> None:
+    with open_journal() as expired, open_journal() as with_intent, open_journal() as last_writer:
+        accept(expired, "a")
+        intent = EffectEntry(INTENT, encode_key("open"), 1, 0, 1, 1, AT_MOST_ONCE, with_intent._store.owner)
+        commit(with_intent, Write(records=[intent]))
+        accept(last_writer, "b")
+    sql(
+        postgres_url,
+        "UPDATE heartbeats SET (opened_at, seen_at, ended_at) = ('2000-01-01', '2000-01-01', '2000-01-01')",
+    )
+
+    new = open_journal()
+
+    kept = {j._store.owner for j in (with_intent, last_writer)}
+    assert {owner for (owner,) in sql(postgres_url, "SELECT owner FROM receipts")} == kept
+    assert {owner.owner for owner in new._store.list_owners()} == {*kept, new._store.owner}
+
+
+def test_witness_inside_a_pruned_run_is_not_lost_history(open_journal: Open, postgres_url: str) -> None:
+    j = open_journal()
+    commit(j, step("1"), step("2"))
+    idle, reader, basis = open_journal(), open_journal(readonly=True), set[Any]()
+    j._store.unconfirmed(basis).head()
+    commit(j, *map(step, "345"))
+    rows = [(STEPS + encode_key(name), None) for name in "1234"]
+
+    commit(j, Write(rows=rows, rewrites=[(position, PrunedRecord(position, 1)) for position in range(1, 5)]))
+
+    assert sql(postgres_url, "SELECT position FROM log ORDER BY 1") == [(4,), (5,)]
+    assert (reader.head(), idle.head(), idle.restored()) == (5, 5, None)
+    assert type(commit(idle, step("6", basis=basis))[0]) is Conflict
+
+
 def test_only_one_waiter_polls(open_journal: Open, network: Network) -> None:
     j = open_journal()
     poller = BackgroundCall(lambda: j.wait(0))
@@ -339,6 +372,33 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
 
     other.prune_effects(settled_before=2**62)
     assert ({entry.kind for entry in other.log()}, list(other.verify())) == ({"pruned"}, [])
+
+
+@pytest.mark.parametrize("outage", ["noticed", "unnoticed"])
+def test_no_owner_is_silent_for_a_full_period_after_an_outage(
+    open_journal: Open, postgres_url: str, network: Network, monkeypatch: pytest.MonkeyPatch, outage: str
+) -> None:
+    """An outage is unnoticed if no heartbeat has failed yet, or if the process itself was suspended."""
+    now = 0
+
+    def silence_after(seconds: int) -> list[bool]:
+        nonlocal now
+        now += seconds * 10**9
+        return [store.owner_status(owner).is_silent for owner in (other.owner, 7)]
+
+    monkeypatch.setattr(_platform, "uptime_ns", lambda: now)
+    monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", 3_600)  # The test sends the heartbeats.
+    store, other = open_journal()._store, open_journal()._store
+    sql(postgres_url, "UPDATE header SET silent_after = '1 microsecond'")
+    assert silence_after(0) == [True, True]
+
+    if outage == "noticed":
+        network.faults = ["request"] * 2
+        assert not store._send_heartbeat()
+    assert silence_after(0 if outage == "noticed" else 2 * 3_600) == [False, False]
+    assert store._send_heartbeat()
+    assert silence_after(0) == [False, False]
+    assert silence_after(1) == [True, True]
 
 
 def test_unknown_owner_is_silent_until_it_is_retired(open_journal: Open) -> None:

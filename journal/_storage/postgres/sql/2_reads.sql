@@ -33,7 +33,8 @@ CREATE TYPE :schema.witness AS (
 
 -- A call of a Reader method.
 CREATE TYPE :schema.query AS (
-    method text, keys bytea[], low bytea, high bytea, stream bytea, position bigint, count bigint, bytes bigint
+    method text, keys bytea[], low bytea, high bytea, stream bytea, position bigint, count bigint, bytes bigint,
+    positions bigint[]
 );
 
 CREATE FUNCTION :schema.get_rows(keys bytea[]) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
@@ -80,6 +81,12 @@ BEGIN
         positions := ARRAY(
             SELECT position FROM :schema.log WHERE (stream, position) > (q.stream, q.position) AND stream <= q.stream
             ORDER BY stream, position LIMIT q.count);
+    WHEN 'pruned' THEN
+        -- A run of pruned records has one row, at its last position.
+        positions := ARRAY(
+            SELECT position FROM unnest(q.positions) AS wanted, LATERAL (
+                SELECT position, kind FROM :schema.log WHERE position >= wanted ORDER BY position LIMIT 1) AS next
+            WHERE kind = 'pruned');
     END CASE;
     RETURN (
         SELECT :schema.pack_list(count(*)::integer, string_agg(
@@ -128,8 +135,10 @@ BEGIN
         AND ((s.h).restored_at, s.changed_at, s.digest)
             IS DISTINCT FROM (known.restored_at, known.changed_at, known.digest)
     THEN
-        IF (s.h).restored_at < known.restored_at OR s.changed_at < known.changed_at
-            OR known.digest IS DISTINCT FROM (SELECT digest FROM :schema.log WHERE position = known.head)
+        -- If the witness's record has merged into a run of pruned records, its digest cannot be checked.
+        IF (s.h).restored_at < known.restored_at OR s.changed_at < known.changed_at OR (known.head > 0 AND (
+            SELECT CASE WHEN position = known.head THEN digest = known.digest ELSE kind = 'pruned' END
+            FROM :schema.log WHERE position >= known.head ORDER BY position LIMIT 1) IS NOT TRUE)
         THEN
             RAISE 'the database has lost commits that this handle has seen' USING ERRCODE = 'JR001';
         END IF;

@@ -43,8 +43,8 @@ CREATE TYPE :schema.read AS (write integer, query :schema.query, digest bytea);
 -- Keys to reserve if a write has to be tried again.
 CREATE TYPE :schema.wanted_range AS (write integer, low bytea, high bytea);
 
--- The rewrites of a batch's last write, and the index rows that point to them.
-CREATE TYPE :schema.rewrites AS (records :schema.log[], rows :schema.map[]);
+-- The rewrites of a batch's last write: the records to replace, those to delete, and the index rows to put.
+CREATE TYPE :schema.rewrites AS (records :schema.log[], removed bigint[], rows :schema.map[]);
 
 -- The fields from bases to reserve_for are null if they are empty.
 CREATE TYPE :schema.batch AS (
@@ -270,7 +270,10 @@ END $$;
 
 CREATE FUNCTION :schema.apply_rewrites(rewrites :schema.rewrites) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE :schema.log SET (at, checksum, kind, phase, key, body) = (r.at, r.checksum, r.kind, r.phase, r.key, r.body)
+    DELETE FROM :schema.log WHERE position = ANY (rewrites.removed);
+    UPDATE :schema.log SET (sequence, at, checksum, kind, phase, stream, key, body) = (
+        CASE WHEN r.stream IS NOT NULL THEN log.sequence END,
+        r.at, r.checksum, r.kind, r.phase, r.stream, r.key, r.body)
     FROM unnest(rewrites.records) AS r WHERE log.position = r.position;
     INSERT INTO :schema.map SELECT * FROM unnest(rewrites.rows)
     ON CONFLICT (key) DO UPDATE SET position = excluded.position, value = excluded.value;
