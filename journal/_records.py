@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-FORMAT_VERSION: Final = 3
+FORMAT_VERSION: Final = 4
 
 
 PRECEDING: Final = -1

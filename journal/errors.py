@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 from uuid import UUID
 
-from journal._limits import TEXT_CHARS_MAX
+from journal._limits import OLDEST_FORMAT_VERSION, TEXT_CHARS_MAX
 
 Key = str | UUID | tuple[str | int | UUID, ...]
 """An effect's identity: a string, or a non-empty tuple of strings and integers.
@@ -513,7 +513,8 @@ class JournalBusyError(_HandleError):
 class UnsupportedFormatError(_HandleError):
     """Raised when the path does not contain a journal that this version can read. The files are left unchanged.
 
-    `found` is the number of the unsupported format, or a description of the contents.
+    `found` is the number of the unsupported format, or a description of the contents. `journal migrate` upgrades
+    a journal in the format of an earlier release.
     """
 
     def __init__(self, path: str, found: int | str, supported: int | str) -> None:
@@ -523,10 +524,10 @@ class UnsupportedFormatError(_HandleError):
 
     def __str__(self) -> str:
         found = f"format {self.found}" if isinstance(self.found, int) else self.found
-        return (
-            f"cannot open {self.path!r}: expected a journal of format {self.supported}, found {found}; "
-            "check the path and the version of effect-journal"
-        )
+        advice = "check the path and the version of effect-journal"
+        if isinstance(self.supported, int) and self.found in range(OLDEST_FORMAT_VERSION, self.supported):
+            advice = "stop every process that uses it, and run `journal migrate`"
+        return f"cannot open {self.path!r}: expected a journal of format {self.supported}, found {found}; {advice}"
 
 
 class UnsupportedFilesystemError(_HandleError):

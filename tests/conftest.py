@@ -12,7 +12,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-pytest_plugins = ["journal.testing.plugin", "tests.support.postgres", "tests.support.mailer"]
+pytest_plugins = ["journal.testing.plugin", "tests.support.postgres", "tests.support.mailer", "tests.support.migration"]
 
 ROOT = Path(__file__).resolve().parent.parent
 DEFAULT_DIRECTORIES = tuple(

@@ -1,4 +1,4 @@
-"""Operations on journals that need not be open: restore, verify and move."""
+"""Operations on journals that need not be open: restore, verify, move and migrate."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 from journal._runtime.handle import check_directory, checked_clock, import_postgres, is_postgres_url
 from journal._storage import transfer
-from journal._storage.lmdb import backup as lmdb_backup
+from journal._storage.lmdb import backup as lmdb_backup, migration as lmdb_migration
 from journal._storage.lmdb.endpoint import LmdbEndpoint, write_backup
 from journal._storage.lmdb.pages import verify_directory
 from journal.values import Cursor, Finding
@@ -26,7 +26,8 @@ def restore(
     `Journal.confirm_restored`, because effects may have happened after the backup.
 
     Args:
-        backup: The output of `Journal.backup`, or any journal that is not being written. It is not changed.
+        backup: The output of `Journal.backup`, or any journal that is not being written. It is not changed. If it is
+            a directory that an earlier release wrote, the copy is migrated.
         path: A missing or empty directory whose parent exists, or the URL of a missing or empty PostgreSQL journal. A
             restore to a URL needs the schema's owner, and space for a copy in the temporary directory.
         clock: Returns the time in nanoseconds since the epoch.
@@ -62,6 +63,7 @@ def verify(path: str | os.PathLike[str]) -> Iterator[Finding]:
 
     Raises:
         FileNotFoundError: There is no data file.
+        UnsupportedFormatError: The journal needs `journal migrate`.
         ChildProcessError: No Python interpreter can be started, as in a frozen application.
         JournalBusyError: Another process kept replacing the data file for 30 seconds.
     """
@@ -71,16 +73,27 @@ def verify(path: str | os.PathLike[str]) -> Iterator[Finding]:
     return verify_directory(check_directory(path))
 
 
+def _hide_progress(*_: object) -> contextlib.AbstractContextManager[Callable[[int], None]]:
+    return contextlib.nullcontext(lambda _: None)
+
+
 def move(
     source: str | os.PathLike[str],
     destination: str | os.PathLike[str],
-    progress: transfer.Progress = lambda *_: contextlib.nullcontext(lambda _: None),
+    progress: transfer.Progress = _hide_progress,
 ) -> Cursor:
     """Move a journal to another location, and return the last position that was moved."""
     with _endpoint(source) as old, _endpoint(destination) as new:
         if new.location.startswith(old.location + os.sep):
             raise ValueError(f"cannot move journal {old.location!r} into itself; choose a directory outside it")
         return Cursor(transfer.move(old, new, progress))
+
+
+def migrate(path: str | os.PathLike[str], progress: transfer.Progress = _hide_progress) -> int:
+    """Migrate a journal to the current format, and return the format that it had. For a new schema, that is 0."""
+    if is_postgres_url(path):
+        return int(import_postgres("migration").migrate(path, progress))
+    return lmdb_migration.migrate(check_directory(path), progress)
 
 
 def _endpoint(path: str | os.PathLike[str], *, readonly: bool = False) -> contextlib.closing[Any]:

@@ -20,6 +20,7 @@ from journal.cli.demo.command import demo
 from journal.cli.effects import effects
 from journal.cli.export import export
 from journal.cli.log import log
+from journal.cli.migrate import migrate
 from journal.cli.move import move
 from journal.cli.resolve import resolve
 from journal.cli.show import show
@@ -136,7 +137,7 @@ for panel, commands in _COMMANDS.items():
         app.command(command.__name__, cls=_Command, rich_help_panel=panel)(command)
 
 _POSTGRES_COMMANDS: dict[str, Callable[..., None]] = {
-    "migrate": postgres.migrate,
+    "migrate": migrate,
     "mark-restored": postgres.mark_restored,
     "owners": postgres.owners,
     "owners retire": postgres.retire_owner,

@@ -12,32 +12,11 @@ import typer
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.reading import read_late_events
-from journal._runtime.handle import import_postgres, is_postgres_url
+from journal._runtime.handle import is_postgres_url
 from journal.cli import common
 
 _Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL URL.")]
 _EntryIds = Annotated[list[int], typer.Argument(metavar="ID...", help="IDs from `journal outbox`.", show_default=False)]
-
-
-def migrate(
-    path: _Url,
-    sql: Annotated[bool, typer.Option("--sql", help="Print the SQL for a new schema, without connecting.")] = False,
-    as_json: common.AsJson = False,
-) -> None:
-    """Create or upgrade the journal's schema in one transaction."""
-    _require_url(path)
-    with common.handle_errors():
-        schema, address = import_postgres("schema"), import_postgres("url").parse_url(path)
-        if sql:
-            script = schema.migration_sql(address)
-            if as_json:
-                common.print_json({"sql": script})
-            else:
-                print(script, end="")
-            return
-        before, after = schema.migrate(path)
-    change = "is already at" if before == after else "was upgraded to" if before else "was created at"
-    _report(f"{path} {change} schema version {after}", as_json, before=before, after=after)
 
 
 def mark_restored(path: _Url, as_json: common.AsJson = False) -> None:

@@ -1,4 +1,4 @@
-"""Keys, framing and checksums of format 3, which `docs/internals/format.md` describes.
+"""Keys, framing and checksums of format 4, which `docs/internals/format.md` describes.
 
 Every value ends with the little-endian CRC-32 of its key and content. The CRC of a whole valid row is therefore the
 constant `VALID`, and checking a row needs no slicing. Loops on the hot paths inline the small functions below.
@@ -129,15 +129,15 @@ def decode_records(values: Iterable[bytes | str]) -> list[Any]:
     return records
 
 
-def decode_header(directory: str, value: bytes | None) -> Header:
-    """Decode the header row. Raise `UnsupportedFormatError` unless it is a valid header of this format."""
+def decode_header(directory: str, value: bytes | None, oldest: int = FORMAT_VERSION) -> Header:
+    """Decode the header row. Raise `UnsupportedFormatError` unless it is valid, in a format from `oldest` to this one."""
     found: int | str = "a corrupt header"
     if value is None:
         found = "an LMDB database without a journal header"
     elif is_valid(HEADER_KEY, value) or is_valid(HEADER_KEY, value[:-4] + value[:-5:-1]):  # big-endian before format 3
         try:
             match msgspec.msgpack.decode(value[:-4]):
-                case [int(version), *_] if version != FORMAT_VERSION:
+                case [int(version), *_] if not oldest <= version <= FORMAT_VERSION:
                     found = version
                 case _:
                     return msgspec.msgpack.decode(value[:-4], type=Header)

@@ -20,7 +20,7 @@ import msgspec
 
 from journal import _platform
 from journal._storage.lmdb import files
-from journal.errors import JournalBusyError
+from journal.errors import JournalBusyError, UnsupportedFormatError
 from journal.values import Finding
 
 STARTED: Final = "journal verify: started"
@@ -48,7 +48,7 @@ def verify_directory(directory: str) -> Iterator[Finding]:
 
     Raises:
         FileNotFoundError: The directory has no data file.
-        UnsupportedFormatError: The data file is not a regular file.
+        UnsupportedFormatError: The data file is not a regular file, or has to be migrated first.
         JournalBusyError: Another process kept the journal from being opened, usually during a vacuum.
         ChildProcessError: The subprocess could not be started.
     """
@@ -63,6 +63,8 @@ def verify_directory(directory: str) -> Iterator[Finding]:
             if not findings:
                 raise busy
             findings.append(Finding("file", None, str(busy)))
+        elif line.startswith('{"found"'):
+            raise UnsupportedFormatError(directory, **msgspec.json.decode(line))
         elif line and line != STARTED:
             last_message = f" ({line})"
     problem = f"the verifying process {ending}{last_message}"

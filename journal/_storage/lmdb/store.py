@@ -37,6 +37,7 @@ class LmdbStore:
 
     is_remote = False
     allows_move = False  # whether a sealed or incoming journal can be opened
+    oldest_format = FORMAT_VERSION
     # Every public call reads this, and `attrgetter` runs no Python code.
     closed_reason = cast("str | None", property(attrgetter("_environment.closed_reason")))
 
@@ -90,13 +91,13 @@ class LmdbStore:
                 with open_private(environment.path, readonly=True) as private:
                     header = private.run(Snapshot.header)
                 if files.read_metas(environment.path) == metas:
-                    decode_header(directory, header)
+                    decode_header(directory, header, self.oldest_format)
         try:
             locks.retry_while_busy(environment.open, self._wait_timeout)
             self._header = locks.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
         except (CorruptRecordError, lmdb.Error) as error:
             raise files.unsupported(directory, "a corrupt header") from error
-        self.journal_id = decode_header(directory, self._header).journal_id
+        self.journal_id = decode_header(directory, self._header, self.oldest_format).journal_id
         try:
             moved, row = self.get([MOVE_KEY, _store.RESTORED_KEY])
             if moved and not self.allows_move:

@@ -1,4 +1,4 @@
-"""Vacuum and rebuild, which replace the data file.
+"""Vacuum, rebuild and migration, which replace the data file.
 
 The new file is written, verified and flushed next to the old one, and then renamed over it. A crash leaves one of the
 two, with the same records. No other process may have the journal open.
@@ -12,13 +12,15 @@ from collections.abc import Callable
 from typing import Final
 
 from journal import _platform, _store
-from journal._records import OperationRecord, ResetRecord, RestoredRow
+from journal._limits import OLDEST_FORMAT_VERSION
+from journal._records import FORMAT_VERSION, Header, OperationRecord, ResetRecord, RestoredRow
 from journal._storage.lmdb import files, format as lmdb_format, locks, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Item, Snapshot
+from journal._storage.transfer import MIGRATED_TABLES
 from journal.errors import CorruptRecordError
 
-_GROWTH_MAX: Final = 4
+GROWTH_MAX: Final = 4
 """The size of the new map as a multiple of the old file. A rebuild fills pages less densely."""
 
 
@@ -37,7 +39,7 @@ def replace(old: Environment, fill: Callable[[Environment, Environment], None]) 
             files.check_free_space(directory, directory, old.sizes()[2])
             files.create_file(path)
             _platform.copy_permissions(old.path, path)
-            with open_private(path, extra_bytes=_GROWTH_MAX * size) as new:
+            with open_private(path, extra_bytes=GROWTH_MAX * size) as new:
                 fill(old, new)
                 verify.require_valid(new.run)
             _platform.flush(path)
@@ -85,9 +87,29 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                     _store.pack_u64(head) + _store.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
+    _copy_log(old, new, lambda _: None)
+
+
+def migrate_rows(old: Environment, new: Environment, on_progress: Callable[[int], None] = lambda _: None) -> None:
+    """Copy the data rows and the log of an earlier format, and derive the index rows of the current one."""
+    header = lmdb_format.decode_header(old.directory, old.run(Snapshot.header), OLDEST_FORMAT_VERSION)
+    for table in sorted([*MIGRATED_TABLES, lmdb_format.OWNERS]):
+        for rows in verify.row_pages(old.run, table, _store.prefix_end(table)):
+            if not all(value for _, value in rows):
+                problem = f"a row of table {lmdb_format.TABLES[table]!r} has a wrong checksum"
+                raise CorruptRecordError(None, f"{problem}; call rebuild() with the release that wrote the journal")
+            new.run(append_rows, rows, write=True)
+    header = Header(FORMAT_VERSION, header.journal_id, header.created_at)
+    new.run(put_row, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
+    _copy_log(old, new, on_progress)
+
+
+def _copy_log(old: Environment, new: Environment, on_progress: Callable[[int], None]) -> None:
+    """Copy the log, and derive the index rows."""
     new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
+        on_progress(max(page))
 
 
 def put_row(snapshot: Snapshot, key: bytes, content: bytes) -> None:

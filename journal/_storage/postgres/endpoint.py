@@ -14,7 +14,14 @@ from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import pack_bigint, to_jsonb
-from journal._storage.postgres.client import LOCK_TIMEOUT, MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
+from journal._storage.postgres.client import (
+    LOCK_TIMEOUT,
+    MAINTENANCE_SECONDS,
+    NO_PRIVILEGE,
+    TAKEN_OVER,
+    Client,
+    StatementError,
+)
 from journal._storage.postgres.format import log_columns, to_hex
 from journal._storage.postgres.session import ServerSession
 from journal._storage.postgres.snapshot import Snapshot, SnapshotVerifier, open_snapshot
@@ -36,8 +43,10 @@ class PostgresEndpoint:
         self._owners: set[int] = set()
 
     def inspect(self) -> tuple[Header | None, MoveRow | None]:
-        if schema.read_header(self._client, readonly=self._readonly) is None:
+        header = schema.read_header(self._client, readonly=self._readonly)
+        if header is None:
             return None, None
+        schema.check_format(self._client, header)
         return schema.read_identity(self._client), schema.read_move(self._client)
 
     def read(self) -> contextlib.AbstractContextManager[Snapshot]:
@@ -120,7 +129,7 @@ class PostgresEndpoint:
         except StatementError as error:
             if error.code == "JR010":
                 raise transfer.occupied(self.location) from None
-            if error.code in ("JR011", LOCK_TIMEOUT):
+            if error.code in (TAKEN_OVER, LOCK_TIMEOUT):
                 reason = "an open transaction is using it" if error.code == LOCK_TIMEOUT else str(error)
                 raise JournalBusyError(self.location, None, reason, "retry when that has ended") from None
             if error.code == NO_PRIVILEGE:

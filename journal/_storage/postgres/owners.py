@@ -90,9 +90,8 @@ class Heartbeat:
         return answered_at is not None and _platform.uptime_ns() - answered_at < 2 * HEARTBEAT_SECONDS * 1e9
 
 
-def read_owners(client: Client, owner: int | None = None) -> list[Owner]:
-    """Read one owner, or all of them in the order in which they were opened."""
-    condition = "true" if owner is None else f"owner = {owner:d}"
+def read_owners(client: Client, condition: str = "true") -> list[Owner]:
+    """Read the owners that match an SQL condition on the view `liveness`, in the order in which they were opened."""
     rows = client.select(f"SELECT * FROM :schema.liveness WHERE {condition} ORDER BY opened_at")
     return [msgspec.convert(row | {"status": "ended"} if _has_died(row) else row, Owner) for row in rows]
 

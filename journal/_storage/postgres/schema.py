@@ -1,4 +1,8 @@
-"""Checking the server, and creating and migrating a journal's schema."""
+"""Checking the server, and creating and upgrading a journal's schema.
+
+The name of each file in `sql` starts with the schema version that added it, and a released file never changes. The files of
+the current version define all routines and views, so an earlier version keeps only the file that creates its tables.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +13,34 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._limits import OLDEST_FORMAT_VERSION
 from journal._records import FORMAT_VERSION, Header, MoveRow
-from journal._storage.postgres.client import MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
+from journal._storage.postgres.client import (
+    LOCK_TIMEOUT,
+    MAINTENANCE_SECONDS,
+    NO_PRIVILEGE,
+    TAKEN_OVER,
+    Client,
+    StatementError,
+)
 from journal._storage.postgres.format import from_hex, to_literal
-from journal._storage.postgres.url import Address, parse_url
+from journal._storage.postgres.url import Address
 from journal._storage.transfer import MOVE_KEY
-from journal.errors import JournalUnavailableError, UnsupportedFormatError
+from journal.errors import JournalBusyError, JournalUnavailableError, UnsupportedFormatError
 
 SCHEMA_VERSION: Final = 2
-_CURRENT_FILES: Final = ("2_tables", "2_views", "2_reads", "2_writes", "2_owners", "2_outbox", "2_move", "2_access")
-"""The changes to the tables of version 1, and all current routines and views. A released file never changes."""
+_CURRENT_FILES: Final = (
+    "2_tables",
+    "2_views",
+    "2_reads",
+    "2_writes",
+    "2_owners",
+    "2_outbox",
+    "2_move",
+    "2_migrate",
+    "2_access",
+)
+"""The changes to the tables of version 1, and all current routines and views."""
 
 _INSPECT: Final = """
     SELECT current_setting('server_version_num')::integer / 10000 AS version, pg_is_in_recovery() AS is_standby,
@@ -53,36 +75,64 @@ _CREATE: Final = """DO $$ BEGIN IF to_regnamespace(':schema') IS NULL THEN CREAT
 SET LOCAL search_path = :schema, pg_temp;
 """
 _RESET_PATH: Final = "SET LOCAL search_path = pg_catalog, pg_temp;\n"
+_CREATION_COMMENT: Final = "-- Creates a new journal. To upgrade an existing one, run `journal migrate` without --sql."
+# The new routines must belong to the owner of the tables, even if a superuser runs the migration.
+_EXCLUDE_OWNERS: Final = """
+SELECT set_config('role', pg_get_userbyid(relowner), true) FROM pg_class WHERE oid = ':schema.header'::regclass;
+LOCK :schema.writer_lock, :schema.heartbeats IN EXCLUSIVE MODE;
+DO $$ BEGIN
+    IF EXISTS (SELECT FROM :schema.liveness WHERE status = 'alive' AND owner <> ALL (ARRAY[{stopped}]::bigint[])) THEN
+        RAISE 'another process has opened it' USING ERRCODE = 'JR011';
+    END IF;
+END $$;
+"""
+_KEEP_FORMAT: Final = f"UPDATE :schema.header SET format_version = {OLDEST_FORMAT_VERSION};"
+_DDL_SECONDS: Final = 30
+"""How long a script is retried while other transactions hold its locks."""
 
 
 def open_schema(client: Client, *, readonly: bool, create: bool) -> str:
     """Return the journal's ID. A missing schema may be created, but an existing one is never upgraded."""
-    location = client.address.location
     header = read_header(client, readonly=readonly)
     if header is None:
         if readonly or not create:
-            raise FileNotFoundError(errno.ENOENT, "the schema does not contain a journal", location)
-        header = _upgrade(client, 0)
-    if header["schema_version"] < SCHEMA_VERSION:
-        found = f"schema version {header['schema_version']}, which `journal migrate` can upgrade"
-        raise UnsupportedFormatError(location, found, SCHEMA_VERSION)
+            raise FileNotFoundError(errno.ENOENT, "the schema does not contain a journal", client.address.location)
+        create_schema(client)
+        header = read_header(client)
+    check_format(client, header)
     return str(header["journal_id"])
 
 
-def migrate(url: str, *, schema: str | None = None) -> tuple[int, int]:
-    """Create or upgrade a schema in one transaction. Return its versions before (0 if missing) and after."""
-    client = Client(parse_url(url, schema))
-    try:
-        before = header["schema_version"] if (header := read_header(client)) else 0
-        return before, before if before >= SCHEMA_VERSION else _upgrade(client, before)["schema_version"]
-    finally:
-        client.disconnect()
+def format_of(header: Any) -> int:
+    """Return the format of a journal from its header row, which has no such column in schema version 1."""
+    return int(header.get("format_version", OLDEST_FORMAT_VERSION))
 
 
-def migration_sql(address: Address, from_version: int = 0) -> str:
-    """Return the script that `migrate` runs, without connecting."""
-    start = [_read_file("2_drop")] if from_version else [_CREATE, _read_file("1_tables"), _RESET_PATH]
-    return address.qualify("\n".join([_PREAMBLE, *start, *map(_read_file, _CURRENT_FILES), "COMMIT;\n"]))
+def check_format(client: Client, header: Any) -> None:
+    """Raise `UnsupportedFormatError` unless a header row shows the current format."""
+    if format_of(header) != FORMAT_VERSION:
+        raise UnsupportedFormatError(client.address.location, format_of(header), FORMAT_VERSION)
+
+
+def create_schema(client: Client) -> None:
+    """Create a journal in one transaction, unless another process does so first."""
+    _run_script(client, creation_sql(client.address))
+
+
+def creation_sql(address: Address) -> str:
+    """Return the script that creates a journal, without connecting."""
+    start = [_CREATION_COMMENT, _PREAMBLE, _CREATE, _read_file("1_tables"), _RESET_PATH]
+    return address.qualify("\n".join([*start, *map(_read_file, _CURRENT_FILES), "COMMIT;\n"]))
+
+
+def upgrade_schema(client: Client, stopped_owners: list[int]) -> None:
+    """Replace the routines of version 1 in one transaction. The index rows keep their format.
+
+    Raises:
+        JournalBusyError: An owner is alive, other than one of `stopped_owners`.
+    """
+    start = [_PREAMBLE, _EXCLUDE_OWNERS.format(stopped=", ".join(map(str, stopped_owners))), _read_file("2_drop")]
+    _run_script(client, "\n".join([*start, *map(_read_file, _CURRENT_FILES), _KEEP_FORMAT, "COMMIT;\n"]))
 
 
 def _read_file(name: str) -> str:
@@ -116,7 +166,7 @@ def read_header(client: Client, *, readonly: bool = False) -> Any:
     if not (rows := client.select("SELECT * FROM :schema.header")):
         raise other_tables
     if rows[0]["oldest_client"] > SCHEMA_VERSION:
-        raise UnsupportedFormatError(location, rows[0]["schema_version"], SCHEMA_VERSION)
+        raise UnsupportedFormatError(location, f"schema version {rows[0]['schema_version']}", FORMAT_VERSION)
     return rows[0]
 
 
@@ -146,18 +196,25 @@ def read_move(client: Client) -> MoveRow | None:
     return msgspec.msgpack.decode(from_hex(rows[0]["value"]), type=MoveRow) if rows else None
 
 
-def _upgrade(client: Client, from_version: int) -> Any:
-    script = migration_sql(client.address, from_version)
+def _run_script(client: Client, script: str) -> None:
     try:
-        client.retry(lambda _: client.execute(script, None, MAINTENANCE_SECONDS), seconds=30)
+        client.retry(lambda _: client.execute(script, None, MAINTENANCE_SECONDS), _DDL_SECONDS)
     except StatementError as error:
         header = read_header(client)
-        if header is not None and header["schema_version"] >= SCHEMA_VERSION:  # another process was first
-            return header
-        if error.code == NO_PRIVILEGE:
-            raise PermissionError(
-                f"cannot create or migrate journal {client.address.location!r}: {error}; "
-                "run `journal migrate` as a role that owns the schema or has the CREATE privilege on the database"
-            ) from None
-        raise client.public_error(error) from None
-    return read_header(client)
+        if header is None or header["schema_version"] < SCHEMA_VERSION:  # Otherwise another process was first.
+            raise migration_error(client, error) from None
+
+
+def migration_error(client: Client, error: StatementError) -> Exception:
+    """Return the error to raise for a failed statement of a creation or migration."""
+    location = client.address.location
+    if error.code == NO_PRIVILEGE:
+        return PermissionError(
+            f"cannot create or migrate journal {location!r}: {error}; "
+            "run `journal migrate` as a role that owns the schema or has the CREATE privilege on the database"
+        )
+    if error.code == LOCK_TIMEOUT:
+        return JournalBusyError(location, None, "an open transaction is using it", "retry when that has ended")
+    if error.code == TAKEN_OVER:
+        return JournalBusyError(location, None, str(error), "run `journal migrate` again")
+    return client.public_error(error)

@@ -112,7 +112,7 @@ class PostgresStore(QueryReader):
     def owner_status(self, owner: int) -> OwnerStatus | None:
         asked_at = _platform.uptime_ns()
         with self._read_slot():
-            found = owners.read_owners(self.client, owner)
+            found = owners.read_owners(self.client, f"owner = {owner:d}")
             status, pid, host = "silent", 0, None
             if found:
                 status, pid, host = found[0].status, found[0].pid, found[0].host

@@ -14,7 +14,7 @@ import pytest
 
 import journal
 from journal._records import PrunedRecord
-from journal._runtime.locations import move
+from journal._runtime.locations import migrate, move
 from journal._storage.lmdb import endpoint
 from journal._store import Pending, Write, identity_key
 from tests.support.cli import fill, run
@@ -236,9 +236,7 @@ def test_nul_and_largest_values_survive_a_round_trip(new_postgres_url: Any, tmp_
         assert [(one.key, one.proof) for one in j.effects()] == [(name, value[:65_529])]
 
 
-def test_migration_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> None:
-    from journal._storage.postgres.schema import migrate
-
+def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> None:
     url = new_cluster().url
     sql(
         url,
@@ -260,8 +258,8 @@ def test_migration_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> 
                 break
         assert statements > 40
         admin.execute("SELECT setval('public.statements', 980)")
-    assert migrate(url) == (2, 2)
-    assert migrate(url, schema="retried") == (0, 2)
+    assert migrate(url) == 4
+    assert migrate(f"{url}?schema=retried") == 0
 
 
 def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_url: str, tmp_path: Path) -> None:

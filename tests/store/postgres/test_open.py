@@ -14,6 +14,7 @@ import pytest
 import journal
 from journal import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from journal._runtime.handle import import_postgres
+from journal._runtime.locations import migrate
 from tests.support.journals import accept
 from tests.support.postgres import Cluster, connect, free_port, sql
 
@@ -96,7 +97,7 @@ def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) 
 
     with journal.open(postgres_url) as j:
         sql(postgres_url, "UPDATE header SET schema_version = 4, oldest_client = 3")
-        assert_rejected(postgres_url, UnsupportedFormatError, "found format 4")
+        assert_rejected(postgres_url, UnsupportedFormatError, "found schema version 4")
         with pytest.raises(JournalClosedError, match="newer release"):
             j.append("s", 1, op_id="1")
 
@@ -113,7 +114,7 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
     assert_rejected(url, PermissionError, "journal migrate")
     assert not has_schema(admin)
 
-    import_postgres("schema").migrate(admin)
+    migrate(admin)
     assert_rejected(url, PermissionError, "grant_access", readonly=True)
     sql(admin, "CALL grant_access('service', 'reader')")
     journal.open(url, readonly=True).close()
@@ -176,8 +177,8 @@ def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
 def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], str]) -> None:
     schema, direct, scripted = import_postgres("schema"), new_postgres_url(), new_postgres_url()
 
-    assert [schema.migrate(direct), schema.migrate(direct)] == [(0, 2), (2, 2)]
-    sql(scripted, schema.migration_sql(schema.parse_url(scripted)))
+    assert [migrate(direct), migrate(direct)] == [0, 4]
+    sql(scripted, schema.creation_sql(import_postgres("url").parse_url(scripted)))
 
     for url in (direct, scripted):
         journal.open(url, create=False).close()

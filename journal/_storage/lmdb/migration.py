@@ -1,0 +1,43 @@
+"""Migrates a journal directory to the current format by replacing its data file, as `rebuild` does."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import time
+from functools import partial
+
+from journal._limits import MAP_BYTES_DEFAULT, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
+from journal._records import FORMAT_VERSION
+from journal._storage.lmdb import files, vacuum
+from journal._storage.lmdb.format import decode_header
+from journal._storage.lmdb.store import LmdbStore
+from journal._storage.transfer import Progress
+
+
+def migrate(directory: str, progress: Progress) -> int:
+    """Migrate a journal unless it has the current format. Return the format that it had."""
+    if not files.has_journal(directory):
+        raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
+    store = _MigratingStore(
+        directory,
+        readonly=False,
+        create=False,
+        map_size=MAP_BYTES_DEFAULT,
+        max_size=None,
+        wait_timeout=WAIT_TIMEOUT_SECONDS,
+        clock=time.time_ns,
+    )
+    with contextlib.closing(store):
+        return store.migrate(progress)
+
+
+class _MigratingStore(LmdbStore):
+    oldest_format = OLDEST_FORMAT_VERSION
+
+    def migrate(self, progress: Progress) -> int:
+        found = decode_header(self.location, self._header, self.oldest_format).format_version
+        if found < FORMAT_VERSION:
+            with progress("rebuilding the indexes", self.head()) as on_progress:
+                self._replace(partial(vacuum.migrate_rows, on_progress=on_progress))
+        return found

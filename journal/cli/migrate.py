@@ -1,0 +1,51 @@
+"""`journal migrate`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from journal._records import FORMAT_VERSION
+from journal._runtime import locations
+from journal._runtime.handle import import_postgres, is_postgres_url
+from journal.cli import common
+from journal.cli.progress import progress
+
+_SQL_HELP = "Print the SQL that creates a new PostgreSQL schema, without connecting. It cannot upgrade one."
+
+
+def migrate(
+    path: common.JournalPath,
+    sql: Annotated[bool, typer.Option("--sql", help=_SQL_HELP)] = False,
+    as_json: common.AsJson = False,
+) -> None:
+    """Upgrade a journal to the current format, or create a PostgreSQL schema.
+
+    First stop every process that uses the journal. Earlier versions cannot open it afterwards. If the command fails or is
+    interrupted, run it again.
+    """
+    with common.handle_errors():
+        if sql:
+            _print_script(path, as_json=as_json)
+            return
+        before = locations.migrate(path, partial(progress, hidden=as_json))
+    if as_json:
+        common.print_json({"before": before, "after": FORMAT_VERSION})
+    elif before == FORMAT_VERSION:
+        common.print_line(f"{path} already has format {FORMAT_VERSION}")
+    elif before:
+        common.print_line(f"{path} was migrated from format {before} to format {FORMAT_VERSION}")
+    else:
+        common.print_line(f"{path} was created with format {FORMAT_VERSION}")
+
+
+def _print_script(path: str, *, as_json: bool) -> None:
+    if not is_postgres_url(path):
+        common.fail(f"--sql needs a postgresql:// URL, not {path}")
+    script = import_postgres("schema").creation_sql(import_postgres("url").parse_url(path))
+    if as_json:
+        common.print_json({"sql": script})
+    else:
+        print(script, end="")

@@ -1,0 +1,124 @@
+"""Upgrading schema version 1: its owners, roles and dependent objects, and concurrent migrations."""
+
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import journal
+from journal import JournalBusyError
+from journal._runtime.locations import migrate
+from tests.support.cli import run
+from tests.support.migration import load_dump
+from tests.support.postgres import Cluster, connect, sql
+
+pytestmark = pytest.mark.postgres
+
+
+@pytest.fixture
+def old(postgres_url: str) -> str:
+    load_dump(postgres_url)
+    return postgres_url
+
+
+def at_step(name: str, action: Callable[[], object]) -> Any:
+    """Return a progress function that calls `action` at the start of a step."""
+
+    def progress(step: str, _: object) -> Any:
+        if step == name:
+            action()
+        return contextlib.nullcontext(lambda _: None)
+
+    return progress
+
+
+def open_old_handle(url: str) -> None:
+    sql(url, "UPDATE header SET silent_after = '1 hour'; UPDATE heartbeats SET ended_at = now()")
+    owner = '{"owner": 7, "host": "far", "pid": 1, "process_start": 0, "process_scope": ""}'
+    sql(url, f"CALL manage_v1('open', '{owner}', NULL)")
+
+
+def test_owner_that_is_alive_prevents_the_migration(old: str) -> None:
+    with pytest.raises(JournalBusyError, match="another process has opened it"):
+        migrate(old, at_step("checking the log", lambda: open_old_handle(old)))
+    with pytest.raises(JournalBusyError, match="process 1 on far"):
+        migrate(old)
+
+    sql(old, "CALL manage_v1('close', '7', NULL)")
+    assert migrate(old) == 3
+
+
+def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[], str]) -> None:
+    """In particular, it lacks the routines with which a silent process of the old release could write."""
+    query = """
+        SELECT replace(definition, current_schema(), '') FROM (
+            SELECT pg_get_functiondef(oid) || coalesce(proacl::text, '') FROM pg_proc
+            WHERE pronamespace = current_schema()::regnamespace
+            UNION ALL SELECT concat_ws(' ', relname, attname, atttypid::regtype, pg_get_viewdef(attrelid))
+            FROM pg_class JOIN pg_attribute ON attrelid = pg_class.oid WHERE relnamespace = current_schema()::regnamespace
+        ) AS objects (definition) ORDER BY 1
+    """
+    new = new_postgres_url()
+    sql(new, run("migrate", new, "--sql").stdout)
+
+    migrate(old)
+
+    assert sql(old, query) == sql(new, query)
+    assert sql(old, "SELECT to_regproc('commit_v1'), oldest_client FROM header") == [(None, 2)]
+
+
+def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
+    with pytest.raises(Exception, match="already exists"):
+        sql(old, run("migrate", old, "--sql").stdout)
+
+    assert migrate(old) == 3
+
+
+def test_second_migration_takes_over_from_the_first(old: str) -> None:
+    def start_another() -> None:
+        with pytest.raises(ZeroDivisionError):
+            migrate(old, at_step("rebuilding the indexes", lambda: 1 / 0))
+
+    with pytest.raises(JournalBusyError, match="taken over"):
+        migrate(old, at_step("rebuilding the indexes", start_another))
+    with pytest.raises(JournalBusyError, match="taken over"):
+        migrate(old, at_step("deleting the old indexes", lambda: migrate(old)))
+
+    assert list(journal.verify(old)) == []
+
+
+def test_migration_does_not_hide_a_restore(old: str) -> None:
+    sql(old, "UPDATE header SET object_ids = 'those of the original'")
+
+    migrate(old)
+
+    with journal.open(old) as j:
+        assert j.restored() is not None
+
+
+@pytest.mark.parametrize("migrator", ["owner", "postgres"])
+def test_roles_and_views_keep_working(new_cluster: Callable[..., Cluster], migrator: str) -> None:
+    admin, roles = new_cluster().url, ("owner", "writer", "enqueuer", "reader")
+    owner, writer, enqueuer, reader = (admin.replace("postgres@", f"{role}:secret@") for role in roles)
+    sql(admin, "".join(f"CREATE ROLE {role} LOGIN PASSWORD 'secret';" for role in roles))
+    sql(admin, "GRANT CREATE ON DATABASE postgres TO owner")
+    load_dump(owner)
+    for role in roles[1:]:
+        sql(owner, f"CALL grant_access('{role}', '{role}')")
+    sql(admin, "CREATE VIEW public.report AS SELECT count(*) FROM effects")
+    report = sql(admin, "TABLE public.report")
+
+    with pytest.raises(PermissionError, match="owns the schema"):
+        migrate(writer)
+    migrate(owner if migrator == "owner" else admin)
+
+    assert sql(admin, "TABLE public.report") == sql(reader, "SELECT count(*) FROM effects") == report
+    with journal.open(reader, readonly=True) as j, connect(enqueuer) as connection:
+        j.enqueue(connection, "s", 1, op_id="1")
+    with journal.open(writer) as j:
+        assert j.drain() == 1
+    with pytest.raises(PermissionError):
+        journal.open(reader)
+    query = "SELECT DISTINCT proowner::regrole::text FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"
+    assert sql(admin, query) == [("owner",)]
