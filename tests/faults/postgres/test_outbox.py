@@ -110,7 +110,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
 
 
 WORKER = """
-import os, signal, sys, journal
+import signal, sys, journal
 url, recipient, name = sys.argv[1:]
 app = journal.App(url)
 
@@ -123,7 +123,7 @@ def send(what: str) -> None:
 def fulfil(order: int) -> str:
     send("charge")
     if name == "frozen":
-        os.kill(os.getpid(), signal.SIGSTOP)
+        signal.raise_signal(signal.SIGSTOP)  # With os.kill, this thread could go on until another one gets the signal.
     send("mail")
     return name
 
