@@ -5,7 +5,7 @@ import pathlib
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from journal._core.jobs import states
-from journal._records import Guarantee, Phase
+from journal._records import STATUSES, Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"
@@ -27,7 +27,7 @@ def render() -> str:
 def job_diagram() -> list[str]:
     """Return a Mermaid diagram of the job statuses, with the events on the arrows."""
     lines = ["## Jobs", "", "```mermaid", "stateDiagram-v2", "    [*] --> pending: append"]
-    for before, after in itertools.product(states.STATUSES, repeat=2):
+    for before, after in itertools.product(STATUSES, repeat=2):
         if events := [event for event, changes in states.TRANSITIONS.items() if changes.get(before) == after]:
             lines.append(f"    {before} --> {after}: {', '.join(events)}")
     return [*lines, "```", ""]

@@ -182,7 +182,9 @@ class Write(msgspec.Struct, gc=False):
             that the next one supersedes (`PRECEDING`) gets no rows.
         rows: Data rows to put, and rows to delete (`None`). The writer deletes the index rows of superseded records.
         rewrites: Records that replace those at the given positions and keep their digests in the chain: the same record
-            without content, or a `PrunedRecord`. For the latter, the store puts index rows and may merge ranges.
+            without content, or a `PrunedRecord`. For the latter, the store sets `first`, puts index rows, merges runs, and
+            removes an operation from its stream; a stream's last operation must stay. A record that another write has
+            pruned meanwhile is left as it is, except that a `PrunedRecord` can replace the one that ends a run.
         answer: Any value that a `Decision` passes back to its caller.
         incarnation: The ID of the last restore that the caller knew of. If the journal has been marked as restored
             again, a write that opens an intent results in a `Conflict`.
@@ -206,9 +208,16 @@ class Decision(msgspec.Struct, frozen=True):
     `decide` is pure and may be called again. It sees earlier writes of the same commit. Its second argument is a cache
     that it shares with the other decisions of that commit, and that is discarded if the commit is not completed.
     The result of `head` is only a lower bound: unrelated records may be appended before the write.
+
+    Attributes:
+        decide: Computes the write.
+        prefetch: The number of reads, from the first, that a remote store may send together with those of other
+            decisions. To find them, it calls `decide` ahead of time and interrupts it at a read, so `decide` must not
+            call a user's function before these reads.
     """
 
     decide: Callable[[Reader, dict[Any, Any]], Write]
+    prefetch: int = 1
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
@@ -291,6 +300,7 @@ class Store(Reader, Protocol):
         """Return a reader that may see commits before they are durable, which saves a remote store a flush.
 
         Each read adds the state that it saw to `basis`. Use the results only to choose a write with that basis.
+        A basis covers the records of the log. A write that depends on a data row must also guard that row.
         """
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:

@@ -14,8 +14,16 @@ from journal._job_keys import CLAIMS
 from journal._records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
 from journal._storage.postgres import owners, schema
-from journal._storage.postgres.client import LOCK_TIMEOUT, MAINTENANCE_SECONDS, NO_PRIVILEGE, Client, StatementError
-from journal._storage.postgres.format import bytea, log_columns, to_json
+from journal._storage.postgres.binary import pack_bigint, to_jsonb
+from journal._storage.postgres.client import (
+    LOCK_TIMEOUT,
+    MAINTENANCE_SECONDS,
+    NO_PRIVILEGE,
+    TAKEN_OVER,
+    Client,
+    StatementError,
+)
+from journal._storage.postgres.format import log_columns, to_hex
 from journal._storage.postgres.session import ServerSession
 from journal._storage.postgres.snapshot import Snapshot, SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
@@ -36,8 +44,10 @@ class PostgresEndpoint:
         self._owners: set[int] = set()
 
     def inspect(self) -> tuple[Header | None, MoveRow | None]:
-        if schema.read_header(self._client, readonly=self._readonly) is None:
+        header = schema.read_header(self._client, readonly=self._readonly)
+        if header is None:
             return None, None
+        schema.check_format(self._client, header)
         return schema.read_identity(self._client), schema.read_move(self._client)
 
     def read(self) -> contextlib.AbstractContextManager[Snapshot]:
@@ -85,14 +95,16 @@ class PostgresEndpoint:
         expected = sha256(b"".join(pack_u64(position) + link + body for position, _, body, link in items)).digest()
         if (
             page
-            and self._client.call("SELECT :schema.hash_log_v1($1, $2)", to_json(after), to_json(through), is_long=True)
+            and self._client.call(
+                "SELECT :schema.hash_log_v2($1, $2)", pack_bigint(after), pack_bigint(through), is_long=True
+            )
             == expected
         ):
             return
         records = [
             {
                 "position": position,
-                "digest": bytea(link),
+                "digest": to_hex(link),
                 "sequence": record.sequence if isinstance(record, OperationRecord) else None,
                 **log_columns(record, body),
             }
@@ -106,19 +118,19 @@ class PostgresEndpoint:
     def put_rows(self, rows: list[Row]) -> None:
         self._owners.update(row.record.owner for row in rows if row.key[:1] in (OPEN, CLAIMS))
         puts = [
-            {"key": bytea(row.key), "position": row.position, "value": None if row.record else bytea(row.value)}
+            {"key": to_hex(row.key), "position": row.position, "value": None if row.record else to_hex(row.value)}
             for row in rows
         ]
         self._step("put_rows", puts=puts)
 
     def _step(self, name: str, mark: MoveRow | None = None, **fields: Any) -> None:
-        request = to_json({"name": name, "copier": self._copier, "mark": mark and bytea(encode(mark)), **fields})
+        request = to_jsonb({"name": name, "copier": self._copier, "mark": mark and to_hex(encode(mark)), **fields})
         try:
-            self._client.execute("CALL :schema.move_v1($1)", [request], MAINTENANCE_SECONDS)
+            self._client.execute("CALL :schema.move_v2($1)", [request], MAINTENANCE_SECONDS)
         except StatementError as error:
             if error.code == "JR010":
                 raise transfer.occupied(self.location) from None
-            if error.code in ("JR011", LOCK_TIMEOUT):
+            if error.code in (TAKEN_OVER, LOCK_TIMEOUT):
                 reason = "an open transaction is using it" if error.code == LOCK_TIMEOUT else str(error)
                 raise JournalBusyError(self.location, None, reason, "retry when that has ended") from None
             if error.code == NO_PRIVILEGE:

@@ -8,13 +8,16 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final, NoReturn
 
+from journal import _platform
 from journal._storage.lmdb.endpoint import write_backup
 from journal._storage.postgres import owners
+from journal._storage.postgres.binary import to_array, to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client, StatementError
-from journal._storage.postgres.format import bytea, to_json, unpack
-from journal._storage.postgres.reader import KeyRange, QueryReader
+from journal._storage.postgres.format import to_literal, unpack
+from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
 from journal._storage.postgres.session import MANAGE, READ, ServerSession
 from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
@@ -81,9 +84,13 @@ class PostgresStore(QueryReader):
     def is_restored(self) -> bool:
         return self.session.is_restored
 
-    def fetch(self, query: dict[str, Any], ranges: Iterable[KeyRange]) -> Any:
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         with self._read_slot():
-            return unpack(self.session.read(READ, query))
+            return unpack(self.session.read(query))
+
+    def _fetch_unconfirmed(self, basis: Basis, query: bytes) -> Any:
+        with self._read_slot():
+            return unpack(self.session.read_unconfirmed([query], basis)[0])
 
     @contextlib.contextmanager
     def _read_slot(self) -> Iterator[None]:
@@ -100,15 +107,18 @@ class PostgresStore(QueryReader):
         self._writer.commit(self, take(), deadline)
 
     def unconfirmed(self, basis: Basis) -> Reader:
-        return self
+        return _UnconfirmedReader(partial(self._fetch_unconfirmed, basis))
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
+        asked_at = _platform.uptime_ns()
         with self._read_slot():
-            found = owners.read_owners(self.client, owner)
-        for row in found:
-            is_silent = row.status == "silent" and owner != self.owner
-            return None if row.status == "ended" and owner != self.owner else OwnerStatus(row.pid, is_silent, row.host)
-        return OwnerStatus(0, is_silent=owner != self.owner)
+            found = owners.read_owners(self.client, f"owner = {owner:d}")
+            status, pid, host = "silent", 0, None
+            if found:
+                status, pid, host = found[0].status, found[0].pid, found[0].host
+            if owner == self.owner or (status == "silent" and self._heartbeat.may_be_excused(asked_at)):
+                status = "alive"
+        return None if status == "ended" else OwnerStatus(pid, status == "silent", host)
 
     def list_owners(self) -> list[owners.Owner]:
         """Return all owners, oldest first."""
@@ -116,11 +126,11 @@ class PostgresStore(QueryReader):
 
     def retire_owner(self, owner: int) -> None:
         """Record an operator's statement that an owner has stopped. If it is running, it can start no new work."""
-        self.client.call(MANAGE, b"retire", to_json(owner))
+        self.client.call(MANAGE, b"retire", to_jsonb(owner))
 
     def mark_restored(self) -> None:
         """Mark the journal as restored, for all handles."""
-        self.client.call(MANAGE, b"mark_restored", to_json(self.session.witness))
+        self.client.call(MANAGE, b"mark_restored", self.session.witness.to_jsonb())
         self.head()
 
     def in_transaction(self) -> bool:
@@ -135,7 +145,7 @@ class PostgresStore(QueryReader):
             if self.owner:
                 with contextlib.suppress(StatementError):  # the owner then becomes silent
                     self.client.retry(
-                        lambda limit: self.client.execute(MANAGE, (b"close", to_json(self.owner)), limit), 0
+                        lambda limit: self.client.execute(MANAGE, (b"close", to_jsonb(self.owner)), limit), 0
                     )
                 self._thread.join(REPLY_SECONDS)
         finally:
@@ -144,22 +154,34 @@ class PostgresStore(QueryReader):
 
     @staticmethod
     def _send_heartbeats(reference: Callable[[], PostgresStore | None], stopped: threading.Event) -> None:
-        while not stopped.wait(owners.HEARTBEAT_SECONDS) and (self := reference()):
-            with contextlib.suppress(StatementError, JournalError):
-                self.client.retry(self._heartbeat.send, seconds=0)
-                # Let an idle handle detect lost history too.
-                self.session.send(READ, self.session.witness, {"method": "head"}, REPLY_SECONDS)
-                self.on_heartbeat()
+        seconds = owners.HEARTBEAT_SECONDS
+        while not stopped.wait(seconds) and (self := reference()):
+            seconds = owners.HEARTBEAT_SECONDS
+            if not self._send_heartbeat():
+                seconds = min(seconds, owners.RETRY_SECONDS)
             del self  # so that a handle that was never closed can be collected
 
+    def _send_heartbeat(self) -> bool:
+        """Send a heartbeat, and return whether the server answered."""
+        try:
+            self.client.retry(self._heartbeat.send, seconds=0)
+        except (StatementError, JournalError):
+            self._heartbeat.note_failure()
+            return False
+        with contextlib.suppress(StatementError, JournalError):
+            # Let an idle handle detect lost history too.
+            self.session.send(READ, self.session.witness, to_array([HEAD_QUERY]), REPLY_SECONDS)
+            self.on_heartbeat()
+        return True
+
     def count(self, prefix: bytes) -> int:
-        bounds = [bytea(key).encode() for key in (prefix, prefix_end(prefix))]
-        sql = "SELECT count(*) FROM :schema.map WHERE key >= $1 AND key < $2"
-        return int.from_bytes(self.client.call(sql, *bounds, is_long=True))
+        condition = f"key >= {to_literal(prefix)} AND key < {to_literal(prefix_end(prefix))}"
+        (row,) = self.client.select(f"SELECT count(*) FROM :schema.map WHERE {condition}", is_long=True)
+        return int(row["count"])
 
     def sizes(self) -> tuple[int, int, int]:
-        size = int.from_bytes(self.client.call(f"SELECT sum(pg_total_relation_size(oid))::bigint {_TABLES}"))
-        return 0, size, size
+        (row,) = self.client.select(f"SELECT sum(pg_total_relation_size(oid))::bigint AS size {_TABLES}")
+        return 0, row["size"], row["size"]
 
     def verify(self) -> Iterator[Finding]:
         with open_snapshot(self.session) as snapshot:
@@ -172,10 +194,18 @@ class PostgresStore(QueryReader):
 
     def vacuum(self) -> int:
         before = self.sizes()[2]
-        self.client.call(MANAGE, b"trim", b"null", is_long=True)
+        self.client.call(MANAGE, b"trim", to_jsonb(None), is_long=True)
         for table in self.client.select(f"SELECT oid::regclass AS name {_TABLES} AND relname <> 'writer_lock'"):
             self.client.call(f"VACUUM ANALYZE {table['name']}", is_long=True)  # only warns if the role is not the owner
         return max(before - self.sizes()[2], 0)
 
     def rebuild(self) -> NoReturn:
         raise TypeError("rebuild works only on an LMDB journal; on PostgreSQL, use REINDEX or restore a backup")
+
+
+class _UnconfirmedReader(QueryReader):
+    def __init__(self, fetch: Callable[[bytes], Any]) -> None:
+        self._fetch = fetch
+
+    def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
+        return self._fetch(query)

@@ -64,7 +64,7 @@ j = journal.open(sys.argv[1])
 execute = j._store.client.execute
 
 def execute_and_die(statement, *arguments):
-    if "commit_v1" not in statement:
+    if "commit_v2" not in statement:
         return execute(statement, *arguments)
     if sys.argv[2] == "after":
         execute(statement, *arguments)
@@ -94,7 +94,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
     postgres_url: str, monkeypatch: pytest.MonkeyPatch, loser: str
 ) -> None:
     def overtaken(statement: str, *arguments: Any) -> Any:
-        if "commit_v1" in statement and calls:
+        if "commit_v2" in statement and calls:
             calls.popitem()[1](fast)
         return execute(statement, *arguments)
 
@@ -110,7 +110,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
 
 
 WORKER = """
-import os, signal, sys, journal
+import signal, sys, journal
 url, recipient, name = sys.argv[1:]
 app = journal.App(url)
 
@@ -123,7 +123,7 @@ def send(what: str) -> None:
 def fulfil(order: int) -> str:
     send("charge")
     if name == "frozen":
-        os.kill(os.getpid(), signal.SIGSTOP)
+        signal.raise_signal(signal.SIGSTOP)  # With os.kill, this thread could go on until another one gets the signal.
     send("mail")
     return name
 
