@@ -24,7 +24,7 @@ import msgspec
 
 from journal import values
 from journal._core import recover
-from journal._core.effects import reading as effect_reading, step_results, steps
+from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.maintenance import compaction, entries, pruning, resolution
@@ -409,7 +409,7 @@ class AsyncJournal(JournalBase):
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None: ...
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None:
         """Return a step's recorded result as `Found(result)`, or `None`. See `Journal.step_result`."""
-        return await self._read(step_results.step_result, self._ctx, key, returns)
+        return await self._run(steps.step_result(self._ctx, key, returns))
 
     async def record(self, key: Key) -> values.EffectRecord | None:
         """Return an effect's current state, or `None` if it has no record. See `Journal.record`."""

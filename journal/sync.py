@@ -19,7 +19,7 @@ from uuid import UUID
 
 from journal import values
 from journal._core import recover
-from journal._core.effects import reading as effect_reading, step_results, steps
+from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.hooks import Reducer
@@ -496,7 +496,7 @@ class Journal(JournalBase):
             TypeError: The recorded result does not fit `returns`.
             EffectPrunedError: The result was pruned or erased.
         """
-        return self._read(step_results.step_result, self._ctx, key, returns)
+        return self._run(steps.step_result(self._ctx, key, returns))
 
     def record(self, key: Key) -> values.EffectRecord | None:
         """Return an effect's current state, or `None` if the key is unused or `clear_effect` has cleared it.

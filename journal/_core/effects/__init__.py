@@ -28,6 +28,5 @@ Consider `effect("mail-7", run=send, reconcile=find)`:
 7. If the server is unreachable in step 3, `late` commits the outcome afterwards. If another host has ended the intent
    in the meantime, the outcome goes to `LATE_OUTCOMES`.
 
-`ledger` defines the allowed transitions and builds their writes. `steps` records steps. `reading` and `step_results`
-answer queries.
+`ledger` defines the allowed transitions and builds their writes. `steps` records steps. `reading` answers queries.
 """

@@ -17,6 +17,7 @@ from journal._limits import VALUE_BYTES_MAX
 from journal._records import ERASED, StepRecord
 from journal._store import PRUNED, STEPS, Conflict, Receipt, Row, Write, digest, shorten
 from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError
+from journal.values import Found
 
 
 class StepSupervisor(Protocol):
@@ -123,3 +124,10 @@ def step(ctx: Context, key: Any, body: Callable[[], Any], returns: Any) -> Steps
     if row is None:
         row = yield from call.settle()
     return call.value(row)
+
+
+def step_result(ctx: Context, key: Any, returns: Any) -> Steps[Found[Any] | None]:
+    """Return a step's recorded result, or `None` if there is none. See `Journal.step_result`."""
+    call = StepCall(ctx, key, lambda: None, returns)
+    row = yield from call.read()
+    return None if row is None else Found(call.value(row))
