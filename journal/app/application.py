@@ -51,7 +51,7 @@ T = TypeVar("T")
 Hook = TypeVar("Hook", bound=Callable[[JobInfo], contextlib.AbstractContextManager[Any]])
 LookupHook = TypeVar("LookupHook", bound=Callable[[], contextlib.AbstractContextManager[Any]])
 ErrorHook = TypeVar("ErrorHook", bound=Callable[[BaseException, JobInfo | None], Any])
-Source = TypeVar("Source", bound="str | Job[Any]")
+Sources = Iterable[str | Job[Any]]
 Limits = Limit | Sequence[Limit] | None
 Timeout = Duration | datetime | None
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
@@ -538,7 +538,7 @@ class App:
         coroutine = self._wait_async("wait_for_async", waits.wait_for, name, timeout, returns, default)
         return scope.PendingAnswer("wait_for_async", coroutine)
 
-    def wait_any(self, name: str, sources: Iterable[Source], *, timeout: Timeout = None) -> Source | None:
+    def wait_any(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Any:
         """Suspend the current job until one source is ready, and return the first that was, or `None` at the timeout.
 
         A source is the name of an event, which is ready if it has a value that no wait has taken, or a `Job`, which is
@@ -549,27 +549,22 @@ class App:
             ValueError: There are no sources.
             RuntimeError: There is no current job, or another wait with this name is in progress.
         """
-        source: Source | None = self._wait("wait_any", self._wait_for_any, name, _listed(sources), timeout)
-        return source
+        return self._wait("wait_any", self._wait_for_any, name, _listed(sources), timeout)
 
-    def wait_any_async(
-        self, name: str, sources: Iterable[Source], *, timeout: Timeout = None
-    ) -> Coroutine[Any, Any, Source | None]:
+    def wait_any_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, Any]:
         """Act like `wait_any` in an async handler."""
         coroutine = self._wait_async("wait_any_async", self._wait_for_any, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_any_async", coroutine)
 
-    def wait_all(self, name: str, sources: Iterable[Source], *, timeout: Timeout = None) -> list[Source]:
+    def wait_all(self, name: str, sources: Sources, *, timeout: Timeout = None) -> list[Any]:
         """Act like `wait_any`, but wait for all sources. The job is woken once, however many there are.
 
         Return the ready sources in the given order. Some are missing only if the timeout has expired.
         """
-        ready: list[Source] = self._wait("wait_all", self._wait_for_sources, name, _listed(sources), timeout)
+        ready: list[Any] = self._wait("wait_all", self._wait_for_sources, name, _listed(sources), timeout)
         return ready
 
-    def wait_all_async(
-        self, name: str, sources: Iterable[Source], *, timeout: Timeout = None
-    ) -> Coroutine[Any, Any, list[Source]]:
+    def wait_all_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, list[Any]]:
         """Act like `wait_all` in an async handler."""
         coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_all_async", coroutine)

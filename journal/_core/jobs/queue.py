@@ -55,7 +55,11 @@ class Round(msgspec.Struct):
 
 
 class _Choice(msgspec.Struct):
-    """A job that was taken from a lane. It is claimed, unless it has a `write` that parks or delays it instead."""
+    """A job that was taken from a lane. It is claimed, unless it has a `write` that parks or delays it instead.
+
+    Attributes:
+        needs_slot: False if the job is expected to wait in line for a limit, and may do nothing else.
+    """
 
     handler: HandlerSpec
     lane: Lane
@@ -64,6 +68,7 @@ class _Choice(msgspec.Struct):
     payload: bytes
     counts: tuple[bytes, ...] = ()
     write: Write | None = None
+    needs_slot: bool = True
 
 
 class Queue:
@@ -89,6 +94,7 @@ class Queue:
         self._app = app
         self._lanes: dict[str, dict[bytes, Lane]] = {}  # only for the handlers that may have work
         self._paused: set[str] = set()
+        self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
         self._is_isolating = False
         self._head = -1
         self._submitted: deque[str] = deque()
@@ -273,7 +279,7 @@ class Queue:
             lane = min(lanes, key=partial(_rank, turns))
             choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
             chosen.setdefault(keys.key_of(choice.job.row.record), choice)
-            if choice.write is not None:
+            if choice.write is not None or not choice.needs_slot:
                 rotation.appendleft(handler.name)
                 continue
             slots -= 1
@@ -311,6 +317,7 @@ class Queue:
                 choice.counts = limits.counts_for(ctx, handler.limits, handler.schema.decode(payload))
             except Exception as error:  # noqa: BLE001 - recorded
                 job.error = error_text(error, ctx.redact)
+            choice.needs_slot = bool(row.record.needs) or self._full_counts.isdisjoint(choice.counts)
         now = ctx.now()
         is_delayed = not row.position and (row.record.due_at or 0) > now
         if job.error is not None:
@@ -368,14 +375,14 @@ class Queue:
         return write
 
     def _claim_limited(self, choices: list[_Choice], now: int, reader: Reader, _: object) -> Write:
-        """Claim the jobs for which the limits have room. `answer` has the handlers that are blocked, with a time.
+        """Claim the jobs for which the limits have room. `answer` has the new `blocked` and the full counts.
 
         A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
         is, so that the usual rules choose the next one.
         """
         counts = limits.Counts(reader, now, self._app.limits)
         counts.load(key for choice in choices for key in choice.counts)
-        writes, blocked = [], {}
+        writes, blocked, full = [], {}, set()
         for choice in choices:
             job = choice.job.row.record
             key = keys.key_of(job)
@@ -383,6 +390,8 @@ class Queue:
             was_in_line = bool(job.needs) and job.needs == own_counts
             since = job.limited_since if was_in_line else now
             blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
+            if blocker is None and not choice.needs_slot:
+                continue
             if blocker is None:
                 permit = next(self._app.permits)
                 for count in counts.load(choice.counts):
@@ -393,12 +402,13 @@ class Queue:
             elif limits.is_shared(blocker.key):
                 blocked[job.handler] = blocker.retry_at() or TIME_MAX
             else:
+                full.add(blocker.key)
                 counts.add_waiter(blocker, own_counts, key)
                 line = {"topics": (Topic.LIMIT + blocker.key,), "needs": own_counts, "limited_since": since}
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
                 writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
         write = combine([*writes, *counts.writes()])
-        write.answer = blocked
+        write.answer = blocked, full
         return write
 
     def _cursor_writes(self, now: int) -> dict[Backlog, Write]:
@@ -419,23 +429,25 @@ class Queue:
                 self.observe(rows)
                 outcome.changed += [row for row in rows if isinstance(row.record, JobRecord)]
         own = results[len(outcome.results) :]
-        for choices, result in zip(groups, own, strict=False):
-            self._note_choices(outcome, choices, result)
+        is_new = [self._note_choices(outcome, choices, result) for choices, result in zip(groups, own, strict=False)]
         for backlog, result in zip(backlogs, own[len(groups) :], strict=True):
             if not isinstance(result, Receipt):
                 backlog.forget()
                 backlog.has_more = False
         outcome.errors += [result for result in own if isinstance(result, BaseException)]
         has_failed = any(isinstance(result, BaseException) for result in results)
-        outcome.has_progressed = bool(outcome.claims) or (bool(outcome.results or groups) and not has_failed)
+        outcome.has_progressed = bool(outcome.claims) or ((bool(outcome.results) or any(is_new)) and not has_failed)
 
-    def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> None:
+    def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> bool:
+        """Take account of the write for some jobs. Return false if it found only that their limits are full."""
         if not isinstance(result, Receipt):
             for choice in choices:
                 choice.lane.forget()
             self.invalidate()
-            return
-        self.blocked.update(result.write.answer or {})
+            return True
+        if result.write.answer:
+            blocked, self._full_counts = result.write.answer
+            self.blocked.update(blocked)
         written = {keys.key_of(row.record): row for row in appended(result) if isinstance(row.record, JobRecord)}
         for choice in choices:
             row = written.get(keys.key_of(choice.job.row.record))
@@ -446,6 +458,7 @@ class Queue:
         for choice in reversed(choices):
             if keys.key_of(choice.job.row.record) not in written:
                 choice.lane.jobs.appendleft(choice.job.row)
+        return bool(written) or not all(choice.needs_slot for choice in choices)
 
     def _drop_idle_lanes(self) -> None:
         for name, lanes in list(self._lanes.items()):

@@ -1,0 +1,436 @@
+"""Handlers with several tasks or threads."""
+
+import asyncio
+import contextlib
+import contextvars
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from journal import App, EffectFailedError, NotPerformed, Retry
+from tests.support.service import COMPLETED, DIVERGED, Site, status
+from tests.support.stubs import Boom, Stub
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+
+@pytest.mark.parametrize("kind", ["step", "effect"])
+def test_job_that_went_on_after_a_timeout_sees_it_in_every_replay(site: Site, app: App, kind: str) -> None:
+    ship, refund = site.async_effect("ship"), site.async_effect("refund")
+    started, timed_out = asyncio.Event(), asyncio.Event()
+    ends = []
+
+    @getattr(app, kind)
+    async def fraud_check() -> None:
+        started.set()
+        await timed_out.wait()
+        ends.append("finished")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        try:
+            async with asyncio.timeout(None) as timeout:
+                expiry = asyncio.create_task(started.wait())
+                expiry.add_done_callback(lambda _: timeout.reschedule(asyncio.get_running_loop().time() + 0.02))
+                await fraud_check()
+        except TimeoutError:
+            timed_out.set()
+            await refund()
+        else:
+            await ship()
+        await app.sleep_async("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["refund"])
+    assert ends == (["finished"] if kind == "effect" else [])
+
+
+@pytest.mark.usefixtures("impatient")
+def test_withheld_call_proceeds_if_it_is_not_cancelled_again(site: Site, app: App) -> None:
+    note = site.async_effect("note")
+    started = asyncio.Event()
+    is_slow = Stub(True, False)
+
+    @app.step
+    async def quote() -> int:
+        if is_slow():
+            started.set()
+            await asyncio.Event().wait()
+        return 7
+
+    @app.handler
+    async def fulfil(order: int) -> Any:
+        task = asyncio.create_task(quote())
+        if not started.is_set():
+            await started.wait()
+            task.cancel()
+        (answer,) = await asyncio.gather(task, return_exceptions=True)
+        await note()
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == (7, ["note"])
+
+
+def test_race_keeps_its_winner(site: Site, app: App) -> None:
+    book = app.effect(name="book")(lambda carrier: site.done.append(carrier))
+    has_winner = asyncio.Event()
+
+    @app.effect(key=lambda carrier: carrier, scope="job")
+    async def quote(carrier: str) -> str:
+        if carrier != "fast":
+            await has_winner.wait()
+        return carrier
+
+    @app.handler
+    async def fulfil(order: int) -> str:
+        quotes = [asyncio.create_task(quote(carrier)) for carrier in ("slow", "fast", "slower")]
+        winner = await next(asyncio.as_completed(quotes))
+        has_winner.set()
+        await asyncio.to_thread(book, winner)
+        await asyncio.gather(*quotes)
+        await app.sleep_async("survey", 60)
+        return winner
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == ("fast", ["fast"])
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("names", [["approve"], ["reject"], ["reject", "approve"]])
+def test_first_of_two_waits_wakes_the_job(site: Site, app: App, names: list[str]) -> None:
+    @app.handler
+    async def fulfil(order: int) -> Any:
+        tasks = [asyncio.ensure_future(app.wait_for_async(name)) for name in ("approve", "reject")]
+        return await next(asyncio.as_completed(tasks))
+
+    job = fulfil.submit(1, id="a")
+    assert site.recover().waiting == 1
+    for name in names:
+        job.deliver(name, name)
+        site.clock.advance(1)
+    site.recover()
+    assert job.result(0) in names
+
+
+@pytest.mark.usefixtures("impatient")
+def test_wait_blocks_only_its_branch_and_the_earliest_deadline_wakes_the_job(site: Site, app: App) -> None:
+    remind, close = site.async_effect("remind"), site.async_effect("close")
+
+    async def after(name: str, seconds: int, effect: Any) -> None:
+        await app.sleep_async(name, seconds)
+        await effect()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(after("late", 120, close), after("early", 60, remind))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert job.info().due_at == site.clock() + 60 * 10**9
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["remind", "close"])
+
+
+@pytest.mark.parametrize("source", ["event", "job", "time"])
+def test_blocked_branch_continues_while_another_is_busy(site: Site, source: str) -> None:
+    app = site.deploy(concurrency=2)
+    child = app.handler(name="child")(lambda _: app.wait_for("go"))
+    working, has_continued = threading.Event(), asyncio.Event()
+    executions = []
+
+    @app.step
+    async def work() -> None:
+        working.set()
+        await has_continued.wait()
+
+    async def wait() -> None:
+        if source == "event":
+            await app.wait_for_async("go")
+        elif source == "job":
+            await child.job("c").result_async()
+        else:
+            await app.sleep_async("go", 60)
+        has_continued.set()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        executions.append(order)
+        await asyncio.gather(wait(), work())
+
+    other, job = child.submit(1, id="c"), fulfil.submit(1, id="a")
+    with app.worker():
+        wait_until(
+            lambda: any(
+                "fulfil" in str(e.fields) and "wait" in e.fields
+                for e in app.journal.log()
+                if e.kind == "durability/call"
+            )
+        )
+        working.wait()
+        (job if source == "event" else other).deliver("go")
+        site.clock.advance(60)
+        job.result(TIMEOUT_SECONDS)
+    assert executions == [1]
+
+
+def test_branch_goes_on_after_the_handler_has_caught_an_error_from_gather(site: Site, app: App) -> None:
+    invite = site.async_effect("invite")
+    started, caught = asyncio.Event(), asyncio.Event()
+
+    @app.effect(key=lambda user: user, permanent=Boom)
+    async def create(user: str) -> None:
+        if user == "bad":
+            await started.wait()
+            raise Boom
+        started.set()
+        await caught.wait()
+
+    async def onboard(user: str) -> None:
+        await create(user)
+        await invite()
+
+    @app.handler
+    async def add_team(team: str) -> None:
+        with contextlib.suppress(EffectFailedError):
+            await asyncio.gather(onboard("bad"), onboard("ann"))
+        caught.set()
+
+    job = add_team.submit("sales", id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["invite"])
+
+
+def test_return_lets_started_effects_finish_and_drops_waits(site: Site, app: App) -> None:
+    mail = site.async_effect("mail")
+    tasks = []
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        tasks.extend([asyncio.create_task(app.wait_for_async("never")), asyncio.create_task(mail())])
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED, ["mail"])
+
+
+def test_return_lets_a_thread_finish_its_calls(site: Site, app: App) -> None:
+    started, returned = threading.Event(), threading.Event()
+    charge = app.effect(name="charge")(lambda: (started.set(), returned.wait(TIMEOUT_SECONDS))[1])
+    threads = []
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        threads.append(threading.Thread(target=contextvars.copy_context().run, args=(charge,)))
+        threads[0].start()
+        started.wait(TIMEOUT_SECONDS)
+        threading.Timer(0.02, returned.set).start()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    threads[0].join()
+    assert (status(job), [record.phase for record in app.journal.effects()]) == (COMPLETED, ["accepted"])
+
+
+def flaky_effect(site: Site, count: int, *, is_async: bool) -> Any:
+    """Declare an effect that adds its number to `done`. Three numbers in the middle fail once."""
+    failing = {count // 3, count // 2, count - 2}
+
+    def send(number: int) -> None:
+        if number in failing:
+            failing.remove(number)
+            raise NotPerformed
+        site.done.append(number)
+
+    async def send_async(number: int) -> None:
+        await asyncio.sleep(0.001 * (number % 3))
+        send(number)
+
+    return site.app.effect(name="send", key=lambda number: number, scope="job")(send_async if is_async else send)
+
+
+@pytest.mark.parametrize("count", [12, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("style", ["semaphore", "task group", "queue"])
+def test_correct_concurrent_handler_completes(site: Site, app: App, style: str, count: int) -> None:
+    send = flaky_effect(site, count, is_async=True)
+
+    async def limited(semaphore: asyncio.Semaphore, number: int) -> None:
+        async with semaphore:
+            await send(number)
+
+    async def consume(queue: asyncio.Queue[int]) -> None:
+        while not queue.empty():
+            await send(queue.get_nowait())
+
+    @app.handler
+    async def campaign(_: int) -> None:
+        if style == "semaphore":
+            semaphore = asyncio.Semaphore(5)
+            await asyncio.gather(*(limited(semaphore, number) for number in range(count)))
+        elif style == "task group":
+            async with asyncio.TaskGroup() as group:
+                for number in range(count):
+                    group.create_task(send(number))
+        else:
+            queue: asyncio.Queue[int] = asyncio.Queue()
+            for number in range(count):
+                queue.put_nowait(number)
+            await asyncio.gather(*(consume(queue) for _ in range(4)))
+
+    job = campaign.submit(1, id="a")
+    site.run()
+    assert (status(job), sorted(site.done)) == (COMPLETED, list(range(count)))
+
+
+@pytest.mark.parametrize("count", [12, pytest.param(300, marks=pytest.mark.slow)])
+def test_correct_thread_pool_completes(site: Site, app: App, count: int) -> None:
+    send = flaky_effect(site, count, is_async=False)
+
+    @app.handler
+    def campaign(_: int) -> None:
+        with ThreadPoolExecutor(4) as pool:
+            for future in [pool.submit(contextvars.copy_context().run, send, number) for number in range(count)]:
+                future.result()
+
+    job = campaign.submit(1, id="a")
+    site.run()
+    assert (status(job), sorted(site.done)) == (COMPLETED, list(range(count)))
+
+
+@pytest.mark.usefixtures("impatient")
+def test_handler_that_waits_for_a_suspended_branch_is_unwound(site: Site, app: App) -> None:
+    send = flaky_effect(site, 4, is_async=True)
+
+    async def consume(queue: asyncio.Queue[int]) -> None:
+        while True:
+            await send(await queue.get())
+            queue.task_done()
+
+    @app.handler
+    async def campaign(_: int) -> None:
+        queue: asyncio.Queue[int] = asyncio.Queue()
+        for number in range(4):
+            queue.put_nowait(number)
+        consumer = asyncio.create_task(consume(queue))
+        await queue.join()
+        consumer.cancel()
+
+    job = campaign.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, [0, 1, 2, 3])
+
+
+def test_new_effect_waits_for_a_slow_branch(site: Site, app: App) -> None:
+    charge, ship = site.async_effect("charge"), site.async_effect("ship")
+    reached = []
+
+    async def slow() -> None:
+        await asyncio.sleep(0.03 if site.done else 0)
+        reached.append(list(site.done))
+        await charge()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        task = asyncio.create_task(slow())
+        if not site.done:
+            await task
+            raise Boom
+        await asyncio.gather(task, ship())
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, reached[-1]) == (COMPLETED, ["charge", "ship"], ["charge"])
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("second", ["refund", "nothing"])
+def test_branch_that_never_arrives_is_retried_once_and_then_parks(site: Site, second: str) -> None:
+    app = site.deploy(wait_timeout=0.05)
+    effects = {"ship": [site.async_effect("ship")], "refund": [site.async_effect("refund")], "nothing": []}
+    choose = Stub("ship", second)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(*(effect() for effect in effects[choose()]))
+        if choose.count == 1:
+            raise Boom
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, choose.count) == (DIVERGED, ["ship"], 3)
+
+
+def test_plain_call_on_the_loop_cannot_wait_for_a_branch_and_warns_once(site: Site, app: App) -> None:
+    ship, refund = site.async_effect("ship"), site.effect("refund")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if order == 2 or site.done:
+            refund()
+        else:
+            await asyncio.gather(ship())
+        app.sleep("survey", 60)
+
+    first, second = fulfil.submit(1, id="a"), fulfil.submit(2, id="b")
+    site.run()
+    assert (status(first), status(second)) == (DIVERGED, COMPLETED)
+    assert site.logger.only("event_loop_blocked").values["effect"] == "refund"
+
+
+@pytest.mark.parametrize("is_started", [False, True])
+def test_patched_waits_for_other_branches(site: Site, is_started: bool) -> None:
+    for is_new in (False, True):
+        app = site.deploy()
+        charge = site.async_effect("charge")
+
+        async def pay() -> None:
+            await asyncio.sleep(0.02)
+            await charge()
+
+        @app.handler
+        async def fulfil(order: int) -> Any:
+            task = asyncio.create_task(pay())
+            answers = await asyncio.gather(app.patched_async("new"), app.patched_async("new")) if is_new else []
+            await task
+            if not is_new:
+                raise Boom
+            return answers
+
+        job = fulfil.submit(1, id="a")
+        if is_new or is_started:
+            site.recover(after=60)
+    assert (job.result(0), site.done) == ([True, True], ["charge"])
+
+
+def test_forgotten_await_is_reported_at_the_next_suspension(site: Site, app: App) -> None:
+    charge, ship = site.async_effect("charge"), site.async_effect("ship")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        charge()
+        await ship()
+        await app.sleep_async("survey", 86_400)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == ("parked", "failed")
+    assert "without awaiting 'charge'" in job.info().error
+
+
+@pytest.mark.parametrize("method", ["patched_async", "submit_async"])
+def test_other_async_calls_must_be_awaited_too(site: Site, app: App, method: str) -> None:
+    @app.handler(retry=Retry(attempts=5))
+    async def fulfil(order: int) -> Any:
+        if method == "patched_async":
+            return bool(app.patched_async("new"))
+        return fulfil.submit_async(2, id="b") is None
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == ("parked", "failed")
+    assert "add await" in job.info().error

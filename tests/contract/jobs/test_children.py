@@ -1,0 +1,217 @@
+"""Jobs that submit, wait for and cancel other jobs."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from journal import App, InvalidCompactionError, JobCancelledError, JobConflictError, JobNotFoundError, Retry
+from journal._core.jobs import children
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub, raising
+
+WAITING = ("waiting", "job")
+
+
+def test_parent_waits_for_its_child_without_a_slot(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda number: app.wait_for("go") * number)
+    parent = app.handler(name="parent")(lambda number: child.submit(number, id="c").result())
+    job = parent.submit(3, id="p")
+    site.recover()
+    assert (status(job), job.info().wait) == (WAITING, "child/c")
+    assert [(info.id, info.parent) for info in app.jobs(parent=job)] == [("c", ("parent", "p"))]
+
+    child.job("c").deliver("go", 2)
+    site.recover()
+    assert job.result(0) == 6
+    assert [info.id for info in app.jobs(parent=("parent", "p"), status="completed")] == ["c"]
+    assert list(app.jobs(parent=("parent", "unknown"))) == []
+
+
+def test_async_parent_gathers_its_children(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda number: 2 * number)
+
+    async def run(number: int) -> Any:
+        return await (await child.submit_async(number, id=str(number))).result_async()
+
+    @app.handler
+    async def parent(count: int) -> list[int]:
+        results = await asyncio.gather(*map(run, range(count)))
+        await app.sleep_async("later", 60)
+        return results
+
+    job = parent.submit(3, id="p")
+    with app.worker(concurrency=2):
+        site.run()
+        while job.info().reason != "sleep":
+            site.recover()
+    site.run()
+    assert job.result(0) == [0, 2, 4]
+
+
+def test_replay_neither_repeats_nor_compares_a_submission(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda token: site.done.append(token))
+    tokens = Stub("first", "second")
+    job = app.handler(name="parent")(lambda _: [child.submit(tokens(), id="c").id, app.sleep("nap", 60)]).submit(
+        1, id="p"
+    )
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["first"])
+
+
+def test_parent_keeps_waiting_while_its_child_is_parked(site: Site, app: App) -> None:
+    body = Stub(Boom(), "done")
+    child = app.handler(name="child", retry=Retry(attempts=1))(lambda _: body())
+    job = app.handler(name="parent")(lambda _: child.submit(1, id="c").result()).submit(1, id="p")
+    site.run()
+    assert status(job) == WAITING
+    child.job("c").retry()
+    site.run()
+    assert job.result(0) == "done"
+
+
+def test_cancelled_child_parks_a_parent_that_does_not_catch_the_error(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda _: app.wait_for("never"))
+    job = app.handler(name="parent")(lambda _: child.submit(1, id="c").result()).submit(1, id="p")
+    site.recover()
+    child.job("c").cancel("fraud")
+    site.recover()
+    assert (status(job), "fraud" in job.info().error) == (("parked", "failed"), True)
+
+
+def test_child_that_finishes_just_before_the_suspension_wakes_its_parent(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda _: None)
+
+    @app.handler
+    def parent(_: int) -> str:
+        try:
+            child.submit(1, id="c").result()
+        except JobCancelledError:
+            return "cancelled"
+        finally:
+            site.admin.cancel("child", "c", **BY)
+        return "completed"
+
+    job = parent.submit(1, id="p")
+    site.recover()
+    assert job.result(0) == "cancelled"
+
+
+@pytest.mark.parametrize("target", ["itself", "later", "other value"])
+def test_wait_that_could_never_end_is_a_conflict(site: Site, app: App, target: str) -> None:
+    @app.handler(ordered_by=lambda name: name[0])
+    def work(name: str) -> None:
+        if name == "a1":
+            other = {"itself": "a1", "later": "a2", "other value": "b1"}[target]
+            work.submit(other, id=other).result()
+
+    job = work.submit("a1", id="a1")
+    site.recover()
+    assert status(job) == (COMPLETED if target == "other value" else ("parked", "conflict"))
+
+
+@pytest.mark.parametrize("mistake,text", [("timeout", "wait_any"), ("step", "inside an effect or step")])
+def test_misused_result_parks_at_once(site: Site, app: App, mistake: str, text: str) -> None:
+    child = app.handler(name="child")(lambda _: None)
+    calls = {
+        "timeout": lambda: child.submit(1, id="c").result(5),
+        "step": app.step(name="run_child")(lambda: child.submit(1, id="c").result()),
+    }
+    job = app.handler(name="parent")(lambda _: calls[mistake]()).submit(1, id="p")
+    site.recover()
+    assert (status(job), text in job.info().error) == (("parked", "failed"), True)
+
+
+def test_wait_for_a_job_that_does_not_exist_yet_is_retried(site: Site, app: App) -> None:
+    other = app.handler(name="other")(lambda number: number)
+    job = app.handler(name="work")(lambda _: other.job("o").result()).submit(1, id="a")
+    site.recover()
+    assert job.info().error.startswith(JobNotFoundError.__name__)
+    other.submit(7, id="o")
+    site.run()
+    assert job.result(0) == 7
+
+
+@pytest.mark.parametrize("action", ["submit", "deliver", "cancel"])
+def test_cancelled_job_changes_no_other(site: Site, app: App, action: str) -> None:
+    other = app.handler(name="other")(lambda _: app.wait_for("go"))
+    actions = {
+        "submit": lambda: other.submit(1, id="new"),
+        "deliver": lambda: other.job("old").deliver("go"),
+        "cancel": other.job("old").cancel,
+    }
+
+    @app.handler
+    def campaign(_: int) -> None:
+        campaign.job("a").cancel()
+        actions[action]()
+
+    other.submit(1, id="old")
+    campaign.submit(1, id="a")
+    site.recover()
+    assert [(job.id, job.status) for job in app.jobs()] == [("old", "waiting"), ("a", "cancelled")]
+
+
+def family(site: Site) -> Any:
+    """Run a job whose first child has completed, and whose other descendants wait."""
+
+    @site.app.handler
+    def node(name: str) -> None:
+        if len(name) < 3:
+            node.submit_all([(name + "1", name + "1"), (name + "2", name + "2")])
+        if name != "r1":
+            site.app.wait_for("end")
+
+    root = node.submit("r", id="r")
+    site.recover()
+    return root
+
+
+def statuses(app: App) -> dict[str, str]:
+    return {job.id: job.status for job in app.jobs() if job.status != "cancelled"}
+
+
+def test_cancel_reaches_descendants_only_on_request(site: Site, app: App) -> None:
+    root = family(site)
+    assert root.cancel("stop")
+    assert len(statuses(app)) == 6
+    assert [root.cancel("stop all", children=True) for _ in range(2)] == [True, False]
+    assert statuses(app) == {"r1": "completed"}
+    assert {job.reason for job in app.jobs(status="cancelled")} == {"stop", "stop all"}
+
+
+def test_worker_finishes_a_cancellation_whose_caller_died(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    family(site)
+    with monkeypatch.context() as patch:
+        patch.setattr(children, "cancel_descendants", raising(Boom()))
+        with pytest.raises(Boom):
+            site.admin.cancel("node", "r", children=True, **BY)
+    site.recover()
+    assert statuses(app) == {"r1": "completed"}
+
+
+@pytest.mark.parametrize("is_child", [True, False])
+def test_maintenance_keeps_a_job_that_an_unfinished_job_may_read(site: Site, app: App, is_child: bool) -> None:
+    child = app.handler(name="child")(lambda number: number)
+    if not is_child:
+        child.submit(7, id="c")
+
+    @app.handler
+    def parent(_: int) -> Any:
+        result = child.submit(7, id="c").result()
+        app.sleep("nap", 60)
+        return result
+
+    job = parent.submit(1, id="p")
+    site.recover()
+    with pytest.raises(InvalidCompactionError, match="may still read"):
+        app.journal.compact("child", app.journal.head())
+    with pytest.raises(InvalidCompactionError, match="may still read"):
+        app.journal.reset("child")
+    with pytest.raises(JobConflictError, match="may still read"):
+        site.admin.erase("child", "c", **BY)
+
+    site.run()
+    assert (job.result(0), app.journal.reset("child")) == (7, 2)

@@ -1,0 +1,275 @@
+"""Jobs that outlive a release of the code."""
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import Any
+from uuid import uuid4
+
+import pydantic
+import pytest
+
+from journal import App, NotPerformed
+from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+
+@dataclass
+class Order:
+    id: str
+
+
+@dataclass
+class OrderWithNote:
+    id: str
+    note: str = ""
+
+
+class OrderModel(pydantic.BaseModel):
+    id: str
+    note: str = ""
+
+
+@dataclass
+class OrderWithToken:
+    id: str
+    token: str = field(default_factory=lambda: uuid4().hex)
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize(
+    "new_type,end", [(OrderWithNote, COMPLETED), (OrderModel, COMPLETED), (OrderWithToken, ("parked", "conflict"))]
+)
+def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, end: Any, idempotent: bool) -> None:
+    send = Stub(TimeoutError() if idempotent else NotPerformed(), None)
+    for order_type in (Order, new_type):
+        app = site.deploy()
+
+        @app.effect(idempotent=idempotent)
+        def charge(order: order_type) -> None:  # differs by release
+            send(order)
+
+        @app.handler
+        def fulfil(order: order_type) -> None:  # differs by release
+            charge(order)
+
+        job = fulfil.submit(Order("1"), id="a") if order_type is Order else fulfil.job("a")
+        site.recover(after=60)
+
+    assert status(job) == end
+    assert [type(order) for (order,) in send.calls] == [Order, new_type][: 2 if end == COMPLETED else 1]
+    assert site.admin.job("fulfil", "a").effects[0].arguments == {"order": {"id": "1"}}
+
+
+@pytest.mark.parametrize("passed,end", [({}, COMPLETED), ({"currency": "USD"}, ("parked", "conflict"))])
+def test_lookup_accepts_a_new_parameter_only_with_its_default(site: Site, passed: Any, end: Any) -> None:
+    charge: Any = site.app.effect(name="charge")(lambda cents: 1 / 0)
+    charge.reconcile(lambda: 1 / 0)
+    site.app.handler(name="fulfil")(lambda cents: charge(cents)).submit(5, id="a")
+    site.recover()
+
+    app = site.deploy()
+    charge = app.effect(name="charge")(lambda cents, currency="EUR": 1 / 0)
+    charge.reconcile(lambda currency: currency)
+    job = app.handler(name="fulfil")(lambda cents: charge(cents, **passed)).job("a")
+    site.run()
+    assert status(job) == end
+
+
+@pytest.mark.parametrize("kind", ["effect", "step", "event", "child"])
+def test_result_that_no_longer_decodes_parks_the_job_until_a_rollback(site: Site, kind: str) -> None:
+    ends = []
+    for result_type in (str, Order, str):
+        app = site.deploy()
+
+        def produce(_: int) -> result_type:  # differs by release
+            return "ch_1"
+
+        child = app.handler(name="child")(produce)
+        calls = {
+            "effect": app.effect(name="charge")(produce),
+            "step": app.step(name="quote")(produce),
+            "event": lambda _: app.wait_for("paid", returns=result_type),
+            "child": lambda _: child.submit(1, id="c").result(),
+        }
+
+        @app.handler
+        def fulfil(order: int) -> None:
+            try:
+                calls[kind](order)
+            except Exception:
+                site.done.append("seen")
+            app.sleep("later", 60)
+
+        job = fulfil.submit(1, id="a")
+        job.deliver("paid", "ch_1")
+        site.recover(after=100)
+        ends.append(status(job))
+    assert (ends, site.done) == ([("waiting", "sleep"), ("parked", "code-changed"), COMPLETED], [])
+
+
+def test_changed_scope_parks_the_job(site: Site) -> None:
+    for scope in ("journal", "job"):
+        app = site.deploy()
+        mail = site.effect("mail", key=lambda order: order, scope=scope)
+        job = app.handler(name="fulfil")(lambda order: [mail(order), app.sleep("later", 60)]).submit(1, id="a")
+        site.recover(after=100)
+    assert (status(job), site.done) == (("parked", "code-changed"), ["mail"])
+
+
+def release(site: Site, app: App, *names: str) -> Any:
+    effects = [site.effect(name) for name in names]
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        for effect in effects:
+            effect()
+        app.sleep("nap", 60)
+
+    return fulfil
+
+
+@pytest.mark.parametrize("new_worker_stops", [False, True])
+def test_old_worker_leaves_a_job_to_a_worker_that_declares_its_effects(cluster: Site, new_worker_stops: bool) -> None:
+    new = cluster.deploy()
+    release(cluster, new, "fraud", "charge").submit(1, id="a")
+    cluster.recover()
+    is_busy = [True]
+    new.handler(name="hold")(lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
+    old = cluster.start()
+    job = release(cluster, old, "charge").job("a")
+
+    with new.worker(shutdown_timeout=0):
+        wait_until(lambda: list(new.jobs(status="running")))
+        cluster.recover(after=60)
+        assert status(job) == ("pending", None)
+        if not new_worker_stops:
+            is_busy.clear()
+            job.result(TIMEOUT_SECONDS)
+    is_busy.clear()
+    cluster.recover()
+    assert status(job) == (("parked", "code-changed") if new_worker_stops else COMPLETED)
+    assert len(cluster.logger.named("job_parked")) == new_worker_stops
+
+
+def test_old_worker_lets_a_newer_one_try_before_it_parks_a_job(cluster: Site) -> None:
+    @cluster.app.handler(name="fulfil")
+    def old_fulfil(order: int) -> None: ...
+
+    old = cluster.app
+    assert old.journal.head() == 0
+    new = cluster.start()
+
+    @new.handler
+    def fulfil(order: int | str) -> str:
+        return "new"
+
+    is_busy = [True]
+    new.handler(name="hold")(lambda _: wait_until(lambda: not is_busy)).submit(1, id="busy")
+    with new.worker():
+        wait_until(lambda: list(new.jobs(status="running")))
+        job = fulfil.submit("text", id="a")
+        assert old.recover().parked == 0
+        is_busy.clear()
+        assert job.result(TIMEOUT_SECONDS) == "new"
+
+
+def findings(app: App) -> list[tuple[str | None, str | None]]:
+    return [(finding.id or finding.handler, finding.kind) for finding in app.check()]
+
+
+@pytest.mark.parametrize(
+    "names,expected",
+    [
+        (["charge", "mail"], []),
+        (["charge", "mail", "survey"], []),
+        (["fraud", "charge", "mail"], [("a", "diverged")]),
+        (["pay", "mail"], [("a", "code-changed")]),
+    ],
+)
+def test_check_reports_the_jobs_that_new_code_would_park(site: Site, names: list[str], expected: Any) -> None:
+    fulfil = release(site, site.app, "charge", "mail")
+    fulfil.submit(1, id="a")
+    site.recover()
+    fulfil.submit(1, id="new")
+    head = site.app.journal.head()
+
+    app = site.deploy()
+    release(site, app, *names)
+    assert findings(app) == expected
+    assert (site.deploy().journal.head(), site.done) == (head, ["charge", "mail"])
+
+
+def test_check_reports_a_removed_effect(site: Site) -> None:
+    release(site, site.app, "charge", "mail").submit(1, id="a")
+    site.recover()
+
+    app = site.deploy()
+    site.effect("mail")
+    release(site, app, "charge")
+    assert findings(app) == [("a", "diverged")]
+
+
+def test_check_reports_exceptions_operations_and_handlers(site: Site, app: App) -> None:
+    app.handler(name="renamed")(lambda _: None).submit(1, id="r")
+    app.handler(name="fulfil")(lambda _: None).submit_all([("bug", 0), ("text", "one"), ("fine", 1)])
+
+    app = site.deploy()
+    app.handler("renamed", name="new_name")(lambda _: None)
+
+    @app.handler
+    async def fulfil(order: int) -> float:
+        return 1 / order
+
+    async def check() -> list[Any]:
+        return [(finding.id or finding.handler, finding.kind) async for finding in app.check_async(progress=progress)]
+
+    progress = Stub(None)
+    assert asyncio.run(check()) == [
+        ("renamed", "missing"),
+        ("new_name", "invalid"),
+        ("bug", "raised"),
+        ("text", "invalid-operation"),
+    ]
+    assert progress.calls == [(3, 3)]
+
+
+@pytest.mark.parametrize("action", ["step", "effect", "sleep", "patched", "submit", "deliver", "result", "retry"])
+def test_check_runs_and_writes_nothing(site: Site, app: App, action: str) -> None:
+    other = app.handler(name="other")(lambda _: app.wait_for("never"))
+    send = Stub(NotPerformed())
+    actions = {
+        "step": app.step(name="quote")(lambda: site.done.append("quote")),
+        "effect": site.effect("charge"),
+        "sleep": lambda: app.sleep("nap", 0),
+        "patched": lambda: app.patched("new"),
+        "submit": lambda: other.submit(1, id="child"),
+        "deliver": lambda: other.job("o").deliver("never"),
+        "result": other.job("o").result,
+        "retry": app.effect(name="send")(lambda: send()),
+    }
+    other.submit(1, id="o")
+    app.handler(name="fulfil")(lambda _: actions[action]()).submit(1, id="a")
+    if action == "retry":
+        site.recover()
+    head = app.journal.head()
+
+    assert findings(app) == []
+    assert (app.journal.head(), site.done, send.count) == (head, [], action == "retry")
+
+
+def test_check_ignores_a_job_that_is_parked_for_another_reason(site: Site, app: App) -> None:
+    charge = app.effect(name="charge", permanent=Boom)(lambda: Stub(Boom())())
+    app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    site.recover()
+    assert findings(app) == []
+
+
+def test_check_reports_a_new_wait_before_a_recorded_effect(site: Site) -> None:
+    release(site, site.app, "charge").submit(1, id="a")
+    site.recover()
+
+    app = site.deploy()
+    site.effect("charge")
+    app.handler(name="fulfil")(lambda _: app.sleep("nap", 60))
+    assert findings(app) == [("a", "diverged")]

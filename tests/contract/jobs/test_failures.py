@@ -1,0 +1,250 @@
+"""Failed attempts, exhausted retries and misuse."""
+
+import contextlib
+from typing import Any
+
+import pytest
+
+from journal import App, EffectFailedError, EffectUnresolvedError, JobInfo, NotPerformed, Retry
+from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub
+
+ONCE = Retry(attempts=1)
+TWICE = Retry(attempts=2)
+
+
+def fail(_: Any = None) -> None:
+    password = "sword" + "fish"
+    try:
+        {}["row"]  # the bug
+    except KeyError as error:
+        raise Boom(f"no row for Ada, {len(password)}") from error
+
+
+@pytest.mark.parametrize("kind", ["handler", "effect", "step", "lookup"])
+def test_failed_attempt_stores_and_logs_its_traceback(site: Site, kind: str) -> None:
+    app = site.deploy(redact=lambda text: text.replace("Ada", "a user"))
+    errors: list[tuple[BaseException, JobInfo | None]] = []
+    app.on_error(lambda error, job: errors.append((error, job)))
+    call: Any = fail
+    if kind in ("effect", "step"):
+        call = getattr(app, kind)(retry=ONCE)(fail)
+    elif kind == "lookup":
+        call = app.effect(name="charge", retry=ONCE)(lambda: 1 / 0)
+        call.reconcile(lambda: fail())
+    app.handler(name="fulfil", retry=ONCE)(lambda _: call()).submit(1, id="a")
+    site.run()
+
+    logged = site.logger.only(f"{kind}_raised").values["traceback"]
+    assert logged in [entry.fields.get("traceback") for entry in site.admin.job("fulfil", "a").timeline]
+    for text in (f'File "{__file__}"', "in fail", "KeyError: 'row'", "direct cause", "no row for a user"):
+        assert text in logged
+    assert "swordfish" not in logged
+    error, job = errors[-1]
+    assert (type(error), job and job.id) == (Boom, "a")
+
+
+def test_traceback_is_bounded(site: Site, app: App) -> None:
+    def recurse(depth: int) -> None:
+        recurse(depth - 1) if depth else fail()
+
+    app.handler(name="fulfil", retry=ONCE)(recurse).submit(500, id="a")
+    site.run()
+    logged = site.logger.only("handler_raised").values["traceback"]
+    assert len(logged) < 10_000
+    assert logged.endswith("Boom: no row for Ada, 9")
+
+
+def test_error_hook_sees_direct_calls_and_cannot_change_the_outcome(site: Site, app: App) -> None:
+    hook = Stub(ValueError("the tracker is down"))
+    app.on_error(lambda error, job: hook(error, job))
+    charge = app.effect(name="charge", key=lambda order: order)(lambda order: fail())
+
+    with pytest.raises(EffectUnresolvedError):
+        charge(1)
+    assert [(type(error), job) for error, job in hook.calls] == [(Boom, None)]
+    assert "the tracker is down" in site.logger.only("error_hook_failed").values["error"]
+
+
+def test_permanent_failure_of_a_step_is_raised_in_every_replay(site: Site, app: App) -> None:
+    ask = Stub(Boom())
+    answer = app.step(name="answer", permanent=Boom)(lambda: ask())
+    apologize = site.effect("apologize")
+
+    @app.handler
+    def reply(question: int) -> str:
+        with pytest.raises(EffectFailedError) as caught:
+            answer()
+        apologize()
+        app.sleep("later", 60)
+        return caught.value.error_type
+
+    job = reply.submit(1, id="a")
+    site.run()
+    assert (job.result(0), ask.count, site.done) == ("Boom", 1, ["apologize"])
+
+
+def test_retry_runs_a_failed_step_again_unless_the_handler_went_on(site: Site, app: App) -> None:
+    ask = Stub(Boom(), "yes")
+    answer = app.step(name="answer", permanent=Boom)(lambda: ask())
+    job = app.handler(name="reply")(lambda _: answer()).submit(1, id="a")
+    site.run()
+    assert status(job) == ("parked", "failed")
+
+    job.retry()
+    site.run()
+    assert job.result(0) == "yes"
+
+
+def test_direct_step_raises_its_permanent_failure(app: App) -> None:
+    answer = app.step(name="answer", key=lambda question: question, permanent=Boom)(lambda question: fail())
+    with pytest.raises(EffectFailedError):
+        answer(1)
+
+
+def test_step_whose_result_cannot_be_stored_runs_once(site: Site, app: App) -> None:
+    paid = Stub(object())
+    ask = app.step(name="ask")(lambda: paid())
+    job = app.handler(name="work")(lambda _: ask()).submit(1, id="a")
+    site.run()
+
+    assert (status(job), paid.count) == (("parked", "failed"), 1)
+
+
+def test_lookup_completes_an_idempotent_effect_that_has_run_out_of_attempts(site: Site, app: App) -> None:
+    send = Stub(OSError("500"))
+    charge = app.effect(name="charge", idempotent=23 * 3600, retry=TWICE)(lambda: send())
+    charge.reconcile(lambda: "ch_1")
+    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    site.run()
+
+    assert (job.result(0), send.count) == ("ch_1", 2)
+
+
+@pytest.mark.parametrize("answer", [None, NotPerformed(), Boom()])
+def test_idempotent_effect_that_its_lookup_does_not_find_stays_retryable(site: Site, app: App, answer: Any) -> None:
+    send, find = Stub(OSError("500"), OSError("500"), "ch_1"), Stub(answer)
+    charge = app.effect(name="charge", idempotent=True, retry=TWICE)(lambda: send())
+    charge.reconcile(lambda: find())
+    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    site.run()
+    assert (status(job), find.count) == (("parked", "retries-exhausted"), 1)
+
+    job.retry()
+    site.run()
+    assert job.result(0) == "ch_1"
+
+
+def with_fallback(site: Site, call: Any) -> Any:
+    fall_back = site.effect("fall back")
+
+    @site.app.handler
+    def work(order: int) -> None:
+        try:
+            call()
+        except EffectFailedError:
+            fall_back()
+        site.app.sleep("later", 60)
+
+    job = work.submit(1, id="a")
+    site.run()
+    return job
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_exhausted_call_that_did_not_happen_can_raise(site: Site, app: App, kind: str) -> None:
+    send = Stub(NotPerformed())
+    job = with_fallback(site, getattr(app, kind)(name="send", retry=TWICE, on_exhausted="raise")(lambda: send()))
+
+    assert (status(job), send.count, site.done) == (COMPLETED, 2, ["fall back"])
+
+
+@pytest.mark.parametrize(
+    "idempotent,answer,end,done",
+    [
+        (True, ..., ("parked", "uncertain"), []),
+        (True, None, ("parked", "uncertain"), []),
+        (True, Boom(), ("parked", "uncertain"), []),
+        (True, "ch_1", COMPLETED, []),
+        (True, NotPerformed(), COMPLETED, ["fall back"]),
+        (False, Boom(), ("parked", "uncertain"), []),
+        (False, NotPerformed(), COMPLETED, ["fall back"]),
+    ],
+)
+def test_exhausted_effect_raises_only_if_it_certainly_did_not_happen(
+    site: Site, idempotent: bool, answer: Any, end: Any, done: list[str]
+) -> None:
+    send, find = Stub(TimeoutError()), Stub(answer)
+    charge = site.app.effect(name="charge", idempotent=idempotent, retry=TWICE, on_exhausted="raise")(lambda: send())
+    if answer is not ...:
+        charge.reconcile(lambda: find())
+    job = with_fallback(site, charge)
+
+    assert (status(job), site.done) == (end, done)
+    assert send.count <= 2
+
+
+def test_repeated_call_without_a_key_parks_at_once_and_recommends_a_job_scope(site: Site, app: App) -> None:
+    mail = site.effect("mail")
+    job = app.handler(name="work")(lambda _: [mail(), mail()]).submit(1, id="a")
+    site.recover()
+
+    assert (status(job), job.info().failures, site.done) == (("parked", "failed"), 0, ["mail"])
+    assert "scope='job'" in job.info().error
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_misuse_inside_a_call_parks_at_once(site: Site, app: App, kind: str) -> None:
+    body = Stub(lambda: app.sleep("nap", 1))
+    options = {"idempotent": True} if kind == "effect" else {}
+    call = getattr(app, kind)(name="call", **options)(lambda: body())
+    job = app.handler(name="work")(lambda _: call()).submit(1, id="a")
+    site.run()
+
+    assert (status(job), body.count) == (("parked", "failed"), 1)
+
+
+def test_handler_result_that_cannot_be_stored_parks_at_once(site: Site, app: App) -> None:
+    job = app.handler(name="work")(lambda _: object()).submit(1, id="a")
+    site.recover()
+    assert status(job) == ("parked", "failed")
+
+
+def test_job_scope_keeps_the_keys_of_jobs_apart(site: Site, app: App) -> None:
+    codes = iter(range(9))
+    new_code = app.step(name="new_code", key=lambda number: number, scope="job")(lambda number: next(codes))
+    mail = site.effect("mail", key=lambda order: order, scope="job")
+
+    @app.handler
+    def sign_up(user: str) -> list[int]:
+        mail("welcome")
+        return [new_code(0), new_code(1), new_code(0)]
+
+    ann, bob = sign_up.submit_all([("ann", "ann"), ("bob", "bob")])
+    site.run()
+    assert (ann.result(0), bob.result(0)) == ([0, 1, 0], [2, 3, 2])
+    assert app.journal.record(("sign_up", 1, "bob", "mail", "welcome"))
+    with pytest.raises(RuntimeError, match="outside a job"):
+        mail("welcome")
+
+
+@pytest.mark.parametrize(
+    "decorator,options,error,text",
+    [
+        ("effect", {"scope": "job"}, ValueError, "requires key="),
+        ("step", {"scope": "tenant"}, ValueError, "'tenant'"),
+        ("effect", {"on_exhausted": "ignore"}, ValueError, "'ignore'"),
+        ("step", {"run_timeout": 0}, ValueError, "run_timeout"),
+        ("step", {"permanent": "ValueError"}, TypeError, "permanent"),
+        ("effect", {"limit": "provider"}, TypeError, r"app.limit\(\)"),
+        ("handler", {"on_diverged": "ignore"}, ValueError, "'ignore'"),
+        ("handler", {"priority": 5}, TypeError, "priority"),
+        ("handler", {"labels": {"a": "b"}}, TypeError, "labels"),
+        ("handler", {"debounce": 5}, ValueError, "requires ordered_by"),
+        ("handler", {"debounce": (5, 1), "ordered_by": str}, ValueError, "maximum"),
+        ("handler", {"debounce": (1, 2, 3), "ordered_by": str}, TypeError, "pair"),
+    ],
+)
+def test_bad_option_raises_at_decoration(decorator: str, options: Any, error: type[Exception], text: str) -> None:
+    with contextlib.closing(App(":memory:")) as app, pytest.raises(error, match=text):
+        getattr(app, decorator)(name="work", **options)(lambda order: None)

@@ -1,0 +1,435 @@
+"""Concurrency limits, rate limits, `RetryAfter` and pauses."""
+
+import asyncio
+import threading
+from collections import Counter
+from datetime import timedelta
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
+from tests.support.apps import DAY
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
+
+LIMITED = ("waiting", "limit")
+
+
+def seconds(site: Site) -> int:
+    """Return the seconds since the start of the clock."""
+    return site.clock() // 10**9 - 1_767_225_600
+
+
+def calling(site: Site, kind: str, body: Any, *operations: Any, **options: Any) -> list[Any]:
+    """Submit one job per operation. Each calls `body` once: in its handler, an effect or a step, which has `options`."""
+    if kind == "handler":
+        work = site.app.handler(name="work", **options)(lambda order: body(order))
+    else:
+        call = getattr(site.app, kind)(name="send", **options)(lambda order: body(order))
+        work = site.app.handler(name="work")(lambda order: call(order))
+    return list(work.submit_all((str(operation), operation) for operation in operations))
+
+
+@pytest.mark.parametrize("kind", ["handler", "effect", "step"])
+def test_rate_limit_spreads_starts_in_order(site: Site, app: App, kind: str) -> None:
+    limit = app.limit("provider", rate=(2, timedelta(seconds=10)))
+    calling(site, kind, lambda order: site.done.append((order, seconds(site))), *range(5), limit=limit)
+    site.run()
+    assert site.done == [(0, 0), (1, 0), (2, 10), (3, 10), (4, 20)]
+
+
+def test_high_rate_holds_in_every_window(site: Site) -> None:
+    app = site.deploy(wait_timeout=0)
+    send = app.step(name="send", key=lambda number: number, limit=app.limit("provider", rate=(70, 1)))(lambda number: 0)
+    starts = []
+    for number in range(200):
+        site.clock.advance(0.01)
+        try:
+            send(number)
+        except LimitExceededError:
+            continue
+        starts.append(site.clock())
+    assert len(starts) > 130
+    assert all(later - earlier >= 10**9 for earlier, later in zip(starts, starts[70:], strict=False))
+
+
+def test_delayed_call_has_no_intent_and_jobs_are_woken_only_when_they_can_run(site: Site, app: App) -> None:
+    send = site.effect("send", limit=app.limit("provider", rate=(1, 10)), retry=Retry(attempts=1))
+    executions: Counter[int] = Counter()
+    work = app.handler(name="work")(lambda order: [executions.update([order]), send()])
+    jobs = work.submit_all((str(number), number) for number in range(6))
+    site.recover()
+    assert [status(job) for job in jobs] == [COMPLETED] + [LIMITED] * 5
+    assert (jobs[1].info().wait, len(list(app.journal.effects()))) == ("provider", 1)
+
+    site.run()
+    assert list(executions.values()) == [1, 2, 2, 2, 2, 2]
+
+
+def test_new_calls_do_not_overtake_waiting_ones(site: Site, app: App) -> None:
+    send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
+    work = app.handler(name="work")(lambda order: send(order))
+    work.submit_all([("1", 1), ("2", 2), ("3", 3)])
+    for number in range(4, 7):
+        site.recover()
+        site.clock.advance(10)
+        work.submit(number, id=str(number))
+    site.run()
+    assert site.done == [1, 2, 3, 4, 5, 6]
+
+
+def test_limit_counts_attempts_and_lookups_but_not_replays(site: Site, app: App) -> None:
+    answers = Stub(TimeoutError(), NotPerformed(), "sent")
+
+    def call() -> Any:
+        site.done.append(seconds(site))
+        return answers()
+
+    send = app.effect(name="send", limit=app.limit("provider", rate=(1, 100)), grace=0)(call)
+    send.reconcile(call)
+    job = app.handler(name="work")(lambda _: [send(), app.sleep("nap", 1)]).submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, seconds(site)) == (COMPLETED, [0, 100, 200], 201)
+
+
+@pytest.mark.parametrize("kind", ["handler", "effect", "step"])
+def test_concurrency_limit_holds_across_workers(site: Site, kind: str) -> None:
+    app = site.deploy(concurrency=3)
+    slots, pair = threading.Semaphore(2), threading.Barrier(2)
+
+    def body(order: int) -> bool:
+        has_slot = slots.acquire(blocking=False)
+        pair.wait(TIMEOUT_SECONDS)
+        slots.release()
+        return has_slot
+
+    jobs = calling(site, kind, body, *range(8), limit=app.limit("provider", concurrency=2))
+    with app.worker(), app.worker():
+        assert [job.result(TIMEOUT_SECONDS) for job in jobs] == [True] * 8
+
+
+@pytest.mark.parametrize("kind", ["handler", "effect"])
+def test_backlog_of_one_value_does_not_use_up_a_shared_limit(site: Site, app: App, kind: str) -> None:
+    limits = [app.limit("provider", rate=(2, 10)), app.limit("customers", rate=(1, 100)).by(lambda order: order[0])]
+    orders = ["a1", "a2", "a3", "b1", "c1", "d1", "b2"]
+    calling(site, kind, lambda order: site.done.append((order, seconds(site))), *orders, limit=limits)
+    site.run()
+    assert site.done == [("a1", 0), ("b1", 0), ("c1", 10), ("d1", 10), ("a2", 100), ("b2", 100), ("a3", 200)]
+
+
+def test_backlog_of_one_value_is_put_in_line_in_batches(site: Site, app: App) -> None:
+    limit = app.limit("customers", rate=(1, 100)).by(lambda order: order[0])
+    work = app.handler(name="work", limit=limit)(lambda order: site.done.append(order))
+    work.submit_all([*((f"a{number}", f"a{number}") for number in range(40)), ("b", "b")])
+    with mock.patch.object(app.journal._store, "commit", wraps=app.journal._store.commit) as commit:
+        site.recover()
+    assert (site.done, status(work.job("a1"))) == (["a0", "b"], ("pending", "limit"))
+    assert commit.call_count < 10
+
+
+def test_job_of_a_value_whose_line_has_emptied_starts(site: Site, app: App) -> None:
+    @app.handler(limit=app.limit("customers", rate=(1, 100)).by(lambda order: order[0]))
+    def work(order: str) -> None:
+        site.done.append(order)
+        if order == "b1":
+            work.job("a2").cancel()
+            site.clock.advance(100)
+            work.submit("a3", id="a3")
+
+    work.submit_all((order, order) for order in ("a1", "a2", "b1"))
+    site.recover()
+    assert site.done == ["a1", "b1", "a3"]
+
+
+def test_job_moves_to_the_line_of_the_next_limit_without_running(site: Site, app: App) -> None:
+    limits = [app.limit("provider", rate=(1, 25)), app.limit("customers", rate=(1, 10)).by(lambda order: order[0])]
+    calling(site, "effect", lambda order: site.done.append((order, seconds(site))), "a1", "a2", "b1", limit=limits)
+    site.run()
+    assert [time for _, time in site.done] == [0, 25, 50]
+    assert len(site.logger.named("job_started")) == 5
+
+
+def test_equal_values_share_a_count_and_a_call_takes_it_once(site: Site, app: App) -> None:
+    accounts = app.limit("accounts", rate=(1, 10))
+    limits = [accounts.by(lambda order: order[0]), accounts.by(lambda order: order[1])]
+    calling(site, "effect", lambda order: site.done.append((order, seconds(site))), "aa", "ba", "cd", limit=limits)
+    site.run()
+    assert site.done == [("aa", 0), ("cd", 0), ("ba", 10)]
+
+
+def test_waiting_job_holds_no_slot(site: Site, app: App) -> None:
+    one = app.limit("one", concurrency=1)
+    child = app.handler(name="child", limit=one)(lambda number: number)
+
+    @app.handler(limit=one)
+    def parent(count: int) -> int:
+        return sum(job.result() for job in child.submit_all((str(number), number) for number in range(count)))
+
+    job = parent.submit(4, id="a")
+    site.recover()
+    assert job.result(0) == 6
+
+
+def test_cancelled_waiter_gives_up_its_place(site: Site, app: App) -> None:
+    jobs = calling(site, "effect", site.done.append, 1, 2, 3, limit=app.limit("provider", rate=(1, 10)))
+    site.recover()
+    jobs[1].cancel()
+    site.recover(after=10)
+    assert site.done == [1, 3]
+
+
+def test_woken_job_that_takes_another_path_frees_its_reservation(site: Site, app: App) -> None:
+    send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
+    work = app.handler(name="work")(lambda order: None if order == 2 and seconds(site) else send(order))
+    work.submit_all([("1", 1), ("2", 2), ("3", 3)])
+    site.recover()
+    site.recover(after=10)
+    assert site.done == [1, 3]
+
+
+def test_raised_bound_wakes_the_waiting_jobs(site: Site) -> None:
+    for rate in (1, 3):
+        limit = site.deploy().limit("provider", rate=(rate, DAY))
+        calling(site, "effect", site.done.append, 1, 2, 3, limit=limit)
+        site.recover()
+        assert len(site.done) == rate
+
+
+def test_async_branches_take_turns_under_a_limit(site: Site, app: App) -> None:
+    running = []
+
+    @app.effect(key=lambda number: number, limit=app.limit("provider", concurrency=2))
+    async def send(number: int) -> int:
+        running.append(number)
+        await asyncio.sleep(0.002)
+        count = len(running)
+        running.remove(number)
+        return count
+
+    @app.handler
+    async def campaign(count: int) -> int:
+        return max(await asyncio.gather(*map(send, range(count))))
+
+    job = campaign.submit(6, id="a")
+    site.run()
+    assert job.result(0) <= 2
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_direct_call_raises_when_the_limit_stays_full(site: Site, kind: str) -> None:
+    app = site.deploy(wait_timeout=0)
+    send = getattr(app, kind)(name="send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
+        lambda order: order
+    )
+    assert send(1) == send(1) == 1
+    with pytest.raises(LimitExceededError) as caught:
+        send(2)
+    assert (caught.value.name, caught.value.retry_at) == ("provider", site.clock() + 10**10)
+    site.clock.advance(10)
+    assert send(2) == 2
+
+
+def test_direct_call_waits_for_a_slot(site: Site, app: App) -> None:
+    first = BlockingStub(1)
+    body = Stub(first, 2)
+    send = app.effect(name="send", key=lambda order: order, limit=app.limit("one", concurrency=1))(lambda order: body())
+    holder = BackgroundCall(lambda: send(1))
+    first.wait_until_entered()
+    waiter = BackgroundCall(lambda: send(2))
+    waiter.wait_until_blocked()
+    assert body.count == 1
+    first.open()
+    assert (holder.result(), waiter.result()) == (1, 2)
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+@pytest.mark.parametrize("has_limit", [False, True])
+def test_retry_after_holds_every_caller_and_uses_no_attempt(site: Site, app: App, kind: str, has_limit: bool) -> None:
+    answers = Stub(RetryAfter(30), RetryAfter(timedelta(0)), None)
+    limit = app.limit("provider", concurrency=5) if has_limit else None
+
+    def send(order: int) -> None:
+        site.done.append(seconds(site))
+        answers()
+
+    jobs = calling(site, kind, send, 1, 2, limit=limit, retry=Retry(attempts=1))
+    site.run()
+    assert (site.done, list(map(status, jobs))) == ([0, 30, 31, 31], [COMPLETED] * 2)
+
+
+def test_retry_after_holds_only_its_by_value(site: Site, app: App) -> None:
+    answers = Stub(RetryAfter(30), None)
+    limit = app.limit("customers", concurrency=5).by(lambda order: order[0])
+    jobs = calling(site, "effect", lambda _: answers(), "a1", "a2", "b1", limit=limit)
+    site.recover()
+    assert list(map(status, jobs)) == [LIMITED, LIMITED, COMPLETED]
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_call_that_meets_only_retry_after_for_a_day_is_exhausted(site: Site, kind: str) -> None:
+    send = Stub(RetryAfter(10 * DAY))
+    (job,) = calling(site, kind, send, 1)
+    site.run()
+    assert (status(job), send.count, seconds(site)) == (("parked", "retries-exhausted"), 2, DAY)
+
+
+@pytest.mark.parametrize("last,end", [("found", COMPLETED), (RetryAfter(DAY), ("parked", "retries-exhausted"))])
+def test_retry_after_from_a_lookup_proves_nothing(site: Site, app: App, last: Any, end: Any) -> None:
+    send, find = Stub(TimeoutError()), Stub(RetryAfter(100), last)
+    charge = app.effect(name="charge", grace=0)(lambda: send())
+    charge.reconcile(lambda: find())
+    job = app.handler(name="work")(lambda _: charge()).submit(1, id="a")
+    site.run()
+    assert (status(job), send.count) == (end, 1)
+
+
+def test_retry_after_in_a_direct_call_holds_later_calls(site: Site) -> None:
+    app = site.deploy(wait_timeout=0)
+    answers = Stub(RetryAfter(30), "sent")
+    send = app.effect(name="send", key=lambda order: order)(lambda order: answers())
+    with pytest.raises(RetryAfter):
+        send(1)
+    with pytest.raises(LimitExceededError, match="send"):
+        send(2)
+    site.clock.advance(30)
+    assert send(1) == "sent"
+
+
+def test_background_lookup_obeys_limits_and_retry_after(site: Site, app: App) -> None:
+    find = Stub(RetryAfter(100), "found")
+    send = app.effect(name="send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
+        lambda order: 1 / 0
+    )
+    send.reconcile(lambda: [site.done.append(seconds(site)), find()])
+    with pytest.raises(Exception, match="ZeroDivisionError"):
+        send(1)
+    for pause in (0, 10, 50, 50):
+        site.recover(after=pause)
+    assert site.done == [10, 110]
+
+
+def test_unused_counts_leave_no_rows(site: Site, app: App) -> None:
+    limit = app.limit("customers", concurrency=1, rate=(5, 10)).by(lambda order: order)
+    calling(site, "effect", Stub(Boom(), None), 1, 2, limit=limit)
+    site.recover()
+    site.recover(after=10)
+    assert app.journal._store.count(b"\x39") == app.journal._store.count(b"\x27") == 0
+
+
+@pytest.mark.parametrize(
+    "options,error",
+    [
+        ({}, ValueError),
+        ({"concurrency": 0}, ValueError),
+        ({"concurrency": 2**63}, ValueError),
+        ({"concurrency": "2"}, TypeError),
+        ({"rate": 5}, TypeError),
+        ({"rate": (0, 1)}, ValueError),
+        ({"rate": (1, 0)}, ValueError),
+    ],
+)
+def test_bad_bound_is_refused(options: Any, error: type[Exception]) -> None:
+    with pytest.raises(error):
+        App(":memory:").limit("provider", **options)
+
+
+def test_misused_limit_is_refused_at_decoration() -> None:
+    app = App(":memory:")
+    limit = app.limit("provider", concurrency=1)
+    app.step(name="quote", limit=limit)(lambda: None)
+    with pytest.raises(ValueError, match="already declared"):
+        app.limit("provider", concurrency=2)
+    with pytest.raises(ValueError, match="both handlers and calls"):
+        app.handler(name="work", limit=limit)(lambda _: None)
+    with pytest.raises(TypeError, match="'customer'"):
+        app.effect(name="send", limit=limit.by(lambda customer: customer))(lambda order: None)
+    with pytest.raises(ValueError, match="another app"):
+        App(":memory:").step(limit=limit)
+    with pytest.raises(ValueError, match="already has a by"):
+        limit.by(str).by(str)
+    with pytest.raises(TypeError, match="plain function"):
+        limit.by("customer")  # the mistake
+
+
+def test_paused_handler_starts_nothing_until_it_is_resumed(site: Site, app: App) -> None:
+    work = app.handler(name="work")(lambda _: app.sleep("nap", 60))
+    sleeping = work.submit(1, id="a")
+    site.recover()
+    assert [site.admin.pause("handler", "work", **BY) for _ in range(2)] == [True, False]
+    new = work.submit(1, id="b")
+    site.run()
+    assert (status(sleeping), status(new)) == (("waiting", "sleep"), ("pending", None))
+    assert [(pause.name, pause.actor) for pause in site.admin.status().pauses] == [("work", "ann")]
+
+    assert [site.admin.resume("handler", "work", **BY) for _ in range(2)] == [True, False]
+    site.run()
+    assert status(sleeping) == status(new) == COMPLETED
+
+
+def test_pause_stops_a_worker_that_has_already_read_the_backlog(site: Site, app: App) -> None:
+    work = app.handler(name="work")(lambda order: [site.done.append(order), site.admin.pause("handler", "work", **BY)])
+    work.submit_all([("1", 1), ("2", 2)])
+    site.recover()
+    assert site.done == [1]
+
+
+def test_paused_handler_does_not_hold_up_the_line_of_a_limit(site: Site, app: App) -> None:
+    send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
+    app.handler(name="bulk")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    site.recover()
+    app.handler(name="mail")(lambda order: send(order)).submit(3, id="3")
+    site.recover(after=1)
+    site.admin.pause("handler", "bulk", **BY)
+    site.recover(after=9)
+    assert site.done == [1, 3]
+
+
+@pytest.mark.parametrize("has_limit", [False, True])
+def test_job_waits_for_a_paused_effect_while_lookups_continue(site: Site, has_limit: bool) -> None:
+    app = site.deploy(wait_timeout=0)
+    send, find = Stub(TimeoutError(), "sent"), Stub(NotPerformed())
+    limit = app.limit("provider", concurrency=1) if has_limit else None
+    charge = app.effect(name="charge", key=lambda order: order, limit=limit)(lambda order: send())
+    charge.reconcile(lambda: find())
+    job = app.handler(name="work")(lambda order: charge(order)).submit(1, id="a")
+    site.recover()
+    site.admin.pause("effect", "charge", **BY)
+    site.run()
+    assert (status(job), send.count, app.journal.record(("charge", 1)).phase) == (("waiting", "paused"), 1, "failed")
+    with pytest.raises(LimitExceededError) as caught:
+        charge(2)
+    assert (caught.value.name, caught.value.retry_at) == ("charge", None)
+
+    site.admin.resume("effect", "charge", **BY)
+    site.run()
+    assert job.result(0) == "sent"
+
+
+@pytest.mark.parametrize("kind,name", [("handler", "charge"), ("effect", "work"), ("step", "quote")])
+def test_unknown_name_cannot_be_paused(site: Site, app: App, kind: Any, name: str) -> None:
+    site.effect("charge")
+    app.handler(name="work")(lambda _: None)
+    with pytest.raises(ValueError, match=kind):
+        site.admin.pause(kind, name, **BY)
+
+
+def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
+    hung = BlockingStub()
+    old = cluster.deploy()
+    calling(cluster, "step", hung, 1, limit=old.limit("one", concurrency=1))
+    with old.worker(shutdown_timeout=0):
+        hung.wait_until_entered()
+    new = cluster.start()
+    jobs = calling(cluster, "step", cluster.done.append, 1, 2, limit=new.limit("one", concurrency=1))
+    try:
+        cluster.recover()
+        assert list(map(status, jobs)) == [LIMITED] * 2
+        new.journal._store.retire_owner(old.journal._store.owner)  # as `journal owners retire`
+        cluster.recover()
+        assert sorted(cluster.done) == [1, 2]
+    finally:
+        hung.open()
+    wait_until(lambda: hung.count == 1)

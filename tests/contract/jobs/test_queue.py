@@ -1,0 +1,281 @@
+"""Which job runs next."""
+
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from journal import App, JobCancelledError, NotPerformed, Retry
+from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Stub
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+
+def recording(site: Site, name: str = "work", **options: Any) -> Any:
+    """Declare a handler that adds its operation to `done`."""
+    return site.app.handler(name=name, **options)(lambda operation: site.done.append(operation))
+
+
+def submit_each(handler: Any, *operations: Any) -> list[Any]:
+    return list(handler.submit_all((str(operation), operation) for operation in operations))
+
+
+def test_handlers_take_turns(site: Site) -> None:
+    submit_each(recording(site, "bulk"), "b1", "b2", "b3")
+    submit_each(recording(site, "mail"), "m1", "m2")
+    site.recover()
+    assert site.done == ["b1", "m1", "b2", "m2", "b3"]
+
+
+def test_new_and_resumed_jobs_take_turns_in_the_order_in_which_they_became_due(site: Site, app: App) -> None:
+    @app.handler
+    def work(seconds: int) -> None:
+        if seconds > 0:
+            app.sleep("nap", seconds)
+        site.done.append(seconds)
+
+    submit_each(work, 30, 10, 20)
+    site.recover()
+    submit_each(work, -1, -2, -3)
+    site.recover(after=60)
+    assert site.done in ([-1, 10, -2, 20, -3, 30], [10, -1, 20, -2, 30, -3])
+
+
+@pytest.mark.parametrize("size", [20, pytest.param(10_000, marks=pytest.mark.slow)])
+def test_new_job_is_among_the_next_while_one_ordered_value_has_a_backlog(site: Site, size: int) -> None:
+    app = site.deploy(concurrency=2)
+    submitted_at: list[int] = []
+
+    @app.handler(ordered_by=lambda name: name[0])
+    def work(name: str) -> None:
+        site.done.append(name)
+        if name == "a0":  # Wait until the others are queued.
+            wait_until(lambda: work.job(f"a{size - 1}").info().position)
+        if name == "a5":
+            work.submit("new", id="new")
+            submitted_at.append(len(site.done))
+
+    submit_each(work, *(f"a{number}" for number in range(size)))
+    with app.worker():
+        wait_until(lambda: "new" in site.done)
+    assert site.done.index("new") < submitted_at[0] + 4
+
+
+def test_new_job_is_among_the_next_while_others_retry_without_end(site: Site) -> None:
+    app = site.deploy(concurrency=2)
+
+    @app.handler(retry=Retry(attempts=10**9, initial=0))
+    def work(name: str) -> None:
+        site.done.append(name)
+        if name != "new":
+            raise ConnectionError
+
+    @app.on_error
+    def submit_once_all_have_failed(error: BaseException, job: Any) -> None:
+        if len(set(site.done)) == 100 and not submitted_at:
+            work.submit("new", id="new")
+            submitted_at.append(len(site.done))
+
+    submitted_at: list[int] = []
+    submit_each(work, *map(str, range(100)))
+    with app.worker():
+        wait_until(lambda: "new" in site.done)
+    assert site.done.index("new") < submitted_at[0] + 4
+
+
+def test_small_ordered_value_starts_before_busy_ones_are_drained(site: Site) -> None:
+    site.deploy(concurrency=2)
+    recording(site, ordered_by=lambda tenant: tenant).submit_all(
+        (str(n), t) for n, t in enumerate("a" * 20 + "b" * 20 + "z")
+    )
+    site.recover()
+    assert site.done.index("z") < 4
+
+
+def test_backlog_of_several_pages_runs_once_in_order(site: Site) -> None:
+    work = recording(site)
+    submit_each(work, *range(270))
+    work.job("260").cancel()
+    assert site.admin.status().pending == 269
+    assert site.recover().cursor == site.app.journal.head()
+    assert site.done == [number for number in range(270) if number != 260]
+
+
+def test_higher_priority_runs_first_but_never_overrides_the_order(site: Site) -> None:
+    work = recording(site, priority=lambda name: int(name[1]), ordered_by=lambda name: name[0])
+    submit_each(work, "a1", "a9", "b5", "c3", "d5")
+    site.recover()
+    assert site.done == ["b5", "d5", "c3", "a1", "a9"]
+
+
+def test_priority_applies_across_a_long_backlog_and_to_late_arrivals(site: Site, app: App) -> None:
+    @app.handler(priority=lambda number: number // 1000)
+    def work(number: int) -> None:
+        site.done.append(number)
+        if number == 0:
+            work.submit(2000, id="late")
+
+    jobs = submit_each(work, *range(260), 1000)
+    for job in jobs[3:-1]:
+        job.cancel()
+    site.recover()
+    assert site.done == [1000, 0, 2000, 1, 2]
+
+
+@pytest.mark.parametrize("option", ["priority", "labels", "limit"])
+@pytest.mark.parametrize("bad", [ZeroDivisionError(), object()])
+def test_failing_function_parks_only_its_job_until_it_is_fixed(site: Site, option: str, bad: Any) -> None:
+    good = {"priority": 1, "labels": {"customer": "ann"}, "limit": "ann"}[option]
+    for is_fixed in (False, True):
+        app = site.deploy()
+
+        def function(name: str) -> Any:
+            return Stub(bad)() if name == "bad" and not is_fixed else good
+
+        value = app.limit("customers", concurrency=1).by(function) if option == "limit" else function
+        jobs = submit_each(recording(site, **{option: value}), "bad", "good")
+        site.recover()
+        assert list(map(status, jobs)) == [COMPLETED if is_fixed else ("parked", "invalid-operation"), COMPLETED]
+
+
+def test_priority_must_fit_into_64_bits(site: Site) -> None:
+    (job,) = submit_each(recording(site, priority=lambda number: number), 2**63)
+    site.recover()
+    assert "64-bit" in job.info().error
+
+
+def test_worker_runs_only_the_selected_handlers(site: Site, app: App) -> None:
+    mail, video = recording(site, "mail"), recording(site, "video")
+    waiting, selected = video.submit("v", id="v"), mail.submit("m", id="m")
+    with app.worker(handlers=["mail"], concurrency=3):
+        selected.result(TIMEOUT_SECONDS)
+        assert [(worker.handlers, worker.concurrency) for worker in site.admin.status().workers] == [(("mail",), 3)]
+    assert status(waiting) == ("pending", None)
+    with pytest.raises(ValueError, match="unknown handler 'sms'"), app.worker(handlers=["sms"]):
+        pass
+
+
+@pytest.mark.parametrize("options", [{}, {"ordered_by": lambda number: number % 20}])
+def test_workers_share_a_backlog_and_run_each_job_once(site: Site, options: Any) -> None:
+    app = site.deploy(concurrency=2)
+    work = recording(site, **options)
+    with app.worker(), app.worker(), app.worker():
+        submit_each(work, *range(90))
+        wait_until(lambda: len(list(app.jobs(status="completed"))) == 90)
+    assert Counter(site.done) == Counter(range(90))
+
+
+def test_later_operation_replaces_one_that_has_not_started(site: Site) -> None:
+    index = recording(site, ordered_by=lambda edit: edit[0], debounce=10)
+    first, other = submit_each(index, "a1", "b1")
+    site.recover(after=6)
+    assert status(first) == ("waiting", "delay")
+    second, last = submit_each(index, "a2", "a3")
+    site.recover(after=9)
+    assert site.done == ["b1"]
+    site.recover(after=1)
+
+    assert site.done == ["b1", "a3"]
+    assert [status(job) for job in (first, second, last, other)] == [("cancelled", "superseded")] * 2 + [COMPLETED] * 2
+
+
+def test_maximum_bounds_the_wait_of_a_stream_of_edits(site: Site) -> None:
+    index = recording(site, ordered_by=lambda _: 0, debounce=(10, timedelta(seconds=20)))
+    for number in range(5):
+        index.submit(number, id=str(number))
+        site.recover()
+        site.recover(after=7)
+    site.run()
+    assert site.done == [2, 4]
+
+
+def test_debounce_never_replaces_a_job_that_has_started(site: Site, app: App) -> None:
+    @app.handler(ordered_by=lambda _: 0, debounce=0)
+    def index(version: int) -> None:
+        app.sleep("work", 60)
+        site.done.append(version)
+
+    for version in range(4):
+        index.submit(version, id=str(version))
+        site.recover()
+    site.run()
+    assert site.done == [0, 3]
+
+
+def test_parent_of_a_replaced_job_is_woken(site: Site, app: App) -> None:
+    index = recording(site, "index", ordered_by=lambda _: 0, debounce=10)
+
+    @app.handler
+    def edit(version: int) -> str:
+        with pytest.raises(JobCancelledError) as caught:
+            index.submit(version, id="old").result()
+        return str(caught.value.reason)
+
+    job = edit.submit(1, id="a")
+    site.recover()
+    index.submit(2, id="new")
+    site.recover()
+    assert job.result(0) == "superseded"
+
+
+@pytest.mark.parametrize("options", [{}, {"priority": lambda _: 0}])
+@pytest.mark.parametrize("delay", [60, timedelta(minutes=1), datetime(2026, 1, 1, 0, 1, tzinfo=UTC)])
+def test_delayed_job_waits_and_holds_up_no_other(site: Site, delay: Any, options: Any) -> None:
+    work = recording(site, **options)
+    job = work.submit("later", id="later", delay=delay)
+    work.submit("later", id="later", delay=1)
+    work.submit("now", id="now", delay=datetime(2000, 1, 1, tzinfo=UTC))
+    assert (status(job), site.admin.status().waiting) == (("waiting", "delay"), 1)
+    assert [info.id for info in site.admin.jobs(status="waiting").jobs] == ["later"]
+
+    site.recover(after=59)
+    assert (status(job), job.info().due_at, site.done) == (("waiting", "delay"), site.clock() + 10**9, ["now"])
+    site.recover(after=1)
+    assert site.done == ["now", "later"]
+
+
+@pytest.mark.parametrize("delays", [(60, 30), (30, 60)])
+def test_delay_never_overrides_the_order(site: Site, delays: tuple[int, int]) -> None:
+    work = recording(site, ordered_by=lambda _: 0)
+    for number, delay in enumerate(delays):
+        work.submit(number, id=str(number), delay=delay)
+    site.run()
+    assert (site.done, site.clock() // 10**9 % 3600) == ([0, 1], 60)
+
+
+def test_cancelled_job_holds_its_order_value_until_its_effect_is_settled(site: Site, app: App) -> None:
+    send, find = Stub(TimeoutError(), None), Stub(ConnectionError(), "found")
+    charge = app.effect(name="charge", grace=600)(lambda: send())
+    charge.reconcile(lambda: find())
+    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    site.recover()
+    first.cancel()
+    site.recover()
+    assert (status(second), find.count) == (("pending", None), 1)
+    site.recover(after=10)
+    assert (status(second), find.count) == (COMPLETED, 2)
+
+
+def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: Site, app: App) -> None:
+    send = Stub(TimeoutError(), None)
+    charge = app.effect(name="charge", key=lambda order: order, idempotent=True, grace=600)(lambda order: send())
+    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda order: charge(order)), 1, 2)
+    site.recover()
+    first.cancel()
+    site.recover(after=599)
+    assert status(second) == ("pending", None)
+    site.recover(after=1)
+
+    assert (status(second), site.admin.status().needs_operator) == (COMPLETED, False)
+    assert (charge(1), send.count) == (None, 3)
+
+
+def test_job_that_did_nothing_yet_releases_its_order_value_at_once(site: Site, app: App) -> None:
+    send = Stub(NotPerformed(), None)
+    charge = app.effect(name="charge")(lambda: send())
+    first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    site.recover()
+    first.cancel()
+    site.recover()
+    assert status(second) == COMPLETED

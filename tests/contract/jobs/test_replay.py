@@ -1,0 +1,330 @@
+"""A job takes one path."""
+
+import contextlib
+import uuid
+from typing import Any
+
+import pytest
+
+from journal import App, EffectFailedError, NotPerformed, Retry
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
+from tests.support.stubs import Boom, Stub
+
+
+def choosing(site: Site, *choices: str, **options: Any) -> Any:
+    """Submit a job that ships, refunds or does neither, by a new choice in each execution, and then sleeps."""
+    choose = Stub(*choices)
+    effects = {"ship": site.effect("ship"), "refund": site.effect("refund"), "nothing": lambda: None}
+
+    @site.app.handler(**options)
+    def fulfil(order: int) -> None:
+        effects[choose()]()
+        site.app.sleep("survey", 60)
+
+    return fulfil.submit(1, id="a")
+
+
+def test_replay_that_would_act_on_another_path_is_parked(site: Site) -> None:
+    job = choosing(site, "ship", "refund")
+    site.run()
+
+    assert (status(job), site.done) == (DIVERGED, ["ship"])
+    for text in ("'ship'", "'refund'", "app.patched()", "accept_changes=True"):
+        assert text in job.info().error
+
+
+def test_replay_that_would_complete_without_a_recorded_effect_is_parked(site: Site) -> None:
+    job = choosing(site, "ship", "nothing")
+    site.run()
+
+    assert status(job) == DIVERGED
+    assert "complete the job" in job.info().error
+
+
+def test_retry_resumes_a_job_that_takes_its_old_path_again(site: Site) -> None:
+    job = choosing(site, "ship", "refund", "ship")
+    site.run()
+    assert job.retry()
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["ship"])
+
+
+def test_accepted_change_lets_the_job_go_on_and_checks_it_from_there(site: Site) -> None:
+    job = choosing(site, "ship", "refund", "refund", "refund")
+    site.run()
+    job.retry()
+    site.run()
+    assert status(job) == DIVERGED
+
+    site.admin.retry("fulfil", "a", accept_changes=True, **BY)
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["ship", "refund"])
+
+
+def test_accepting_changes_has_no_effect_on_a_job_that_is_parked_for_another_reason(site: Site, app: App) -> None:
+    ship, refund = site.effect("ship"), site.effect("refund")
+    path = Stub(lambda: (ship(), 1 / 0), refund)
+    job = app.handler(name="fulfil", retry=Retry(attempts=1))(lambda _: path()).submit(1, id="a")
+    site.run()
+    job.retry(accept_changes=True)
+    site.run()
+
+    assert (status(job), site.done) == (DIVERGED, ["ship"])
+
+
+def test_handler_may_turn_the_check_into_a_warning(site: Site) -> None:
+    job = choosing(site, "ship", "refund", on_diverged="continue")
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["ship", "refund"])
+    assert site.logger.only("effect_not_replayed").values["key"] == '["fulfil",1,"a","ship"]'
+
+
+def test_fix_does_not_ship_an_order_that_was_refunded(site: Site) -> None:
+    for has_bug in (True, False):
+        app = site.deploy()
+        charge, ship, refund = site.effect("charge"), site.effect("ship"), site.effect("refund")
+
+        @app.handler
+        def fulfil(order: dict[str, str]) -> None:
+            charge()
+            try:
+                ship(order["adress" if has_bug else "address"])
+            except Exception:
+                refund()
+                raise
+
+        job = fulfil.submit({"address": "Berlin"}, id="a")
+        site.recover(after=60)
+
+    assert (status(job), site.done) == (DIVERGED, ["charge", "refund"])
+
+
+def test_random_key_charges_once(site: Site, app: App) -> None:
+    charge = site.effect("charge", key=lambda order: order)
+
+    @app.effect(not_performed=ConnectionRefusedError)
+    def mail() -> None:
+        raise ConnectionRefusedError
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        charge(str(uuid.uuid4()))
+        mail()
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (DIVERGED, ["charge"])
+
+
+def test_effect_that_did_not_happen_may_be_skipped_and_is_then_new(site: Site, app: App) -> None:
+    send = Stub(NotPerformed(), None)
+    ship = app.effect(name="ship")(lambda: send())
+    refund = site.effect("refund")
+    path = Stub(ship, refund, ship)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        path()
+        app.sleep("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), send.count, site.done) == (DIVERGED, 1, ["refund"])
+
+
+def test_skipped_effect_can_run_later_on_the_same_path(site: Site, app: App) -> None:
+    send = Stub(NotPerformed(), None)
+    mail = app.effect(name="mail")(lambda: send())
+    charge = site.effect("charge")
+    path = Stub(mail, lambda: [charge(), mail()])
+    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    site.run()
+
+    assert (status(job), send.count, site.done) == (COMPLETED, 2, ["charge"])
+
+
+def test_steps_and_waits_are_not_checked(site: Site, app: App) -> None:
+    quote = app.step(name="quote")(lambda: 1)
+    ship = site.effect("ship")
+    path = Stub(lambda: (quote(), app.sleep("nap", 60)), ship)
+    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["ship"])
+
+
+def test_effect_that_another_job_ran_still_binds_the_path(site: Site, app: App) -> None:
+    ship, refund = site.effect("ship", key=lambda order: order), site.effect("refund")
+    ship(1)
+    path = Stub(lambda: (ship(1), app.sleep("nap", 60)), refund)
+    job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
+    site.run()
+
+    assert (status(job), site.done) == (DIVERGED, ["ship"])
+
+
+@pytest.mark.parametrize("first,second", [("submit", "ship"), ("ship", "submit")])
+def test_submission_counts_as_an_effect(site: Site, app: App, first: str, second: str) -> None:
+    remind = app.handler(name="remind")(lambda _: site.done.append("submit"))
+    actions = {"ship": site.effect("ship"), "submit": lambda: remind.submit(1, id="r")}
+    choose = Stub(first, second)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        actions[choose()]()
+        app.sleep("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (DIVERGED, [first])
+    assert "'r' to 'remind'" in job.info().error
+
+
+def test_submission_of_an_existing_job_is_not_new(site: Site, app: App) -> None:
+    remind = app.handler(name="remind")(lambda _: None)
+    ship = site.effect("ship")
+    before = Stub(None, lambda: remind.submit(1, id="r"))
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        before()
+        ship()
+        app.sleep("survey", 60)
+
+    remind.submit(1, id="r")
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), remind.job("r").info().parent) == (COMPLETED, None)
+
+
+def test_new_process_tries_a_diverged_job_once(site: Site) -> None:
+    choosing(site, "ship", "refund")
+    site.run()
+    for choice, end in (("refund", DIVERGED), ("ship", COMPLETED)):
+        site.deploy()
+        job = choosing(site, choice)
+        before = job.info().position
+        site.run()
+        tried = job.info().position
+        site.run()
+        assert (status(job), before < tried == job.info().position) == (end, True)
+    assert site.done == ["ship"]
+
+
+def release(site: Site, change: str) -> Any:
+    app = site.deploy()
+    check, charge, fax = site.effect("check"), site.effect("charge"), site.effect("fax")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if change == "add" and app.patched("check"):
+            check()
+        charge()
+        if not (change == "remove" and app.patched("no-fax")):
+            fax()
+        app.sleep("survey", 60)
+
+    return fulfil
+
+
+@pytest.mark.parametrize("change,new_path", [("add", ["check", "charge", "fax"]), ("remove", ["charge"])])
+def test_patched_keeps_old_jobs_on_the_old_path(site: Site, change: str, new_path: list[str]) -> None:
+    release(site, "none").submit(1, id="old")
+    site.recover()
+    site.done.clear()
+
+    release(site, change).submit(1, id="new")
+    site.run()
+    assert site.done == new_path
+    assert [job.status for job in site.app.jobs()] == ["completed", "completed"]
+
+
+def test_patch_that_a_rollback_has_bypassed_is_decided_again(site: Site) -> None:
+    for is_new, answer in ((True, NotPerformed()), (False, None), (True, None)):
+        app = site.deploy()
+        send = Stub(answer)
+        check = app.effect(name="check")(lambda: send())
+        charge = site.effect("charge")
+
+        @app.handler
+        def fulfil(order: int) -> None:
+            if is_new and app.patched("check"):
+                check()
+            charge()
+            app.sleep("survey", 60)
+
+        job = fulfil.submit(1, id="a")
+        site.recover(after=100)
+    assert (status(job), send.count, site.done) == (COMPLETED, 0, ["charge"])
+
+
+def test_patched_gives_one_answer_for_a_name(site: Site, app: App) -> None:
+    @app.handler
+    def fulfil(order: int) -> list[bool]:
+        first = app.patched("new")
+        app.sleep("nap", 60)
+        return [first, app.patched("new")]
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert job.result() == [True, True]
+    with pytest.raises(RuntimeError, match="outside a job"):
+        app.patched("new")
+
+
+def test_handler_that_went_on_after_a_failure_sees_it_in_every_replay(site: Site, app: App) -> None:
+    send = Stub(Boom("declined"), None)
+    charge = app.effect(name="charge", permanent=Boom)(lambda: send())
+    ask = site.effect("ask")
+    seen = []
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        try:
+            charge()
+        except EffectFailedError as error:
+            seen.append((str(error), error.error_type, error.__cause__, error.__context__))
+            ask()
+        app.sleep("later", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    app.journal.clear_effect(("fulfil", 1, "a", "charge"), reason="new card")
+    site.run()
+    assert (status(job), send.count, site.done) == (COMPLETED, 1, ["ask"])
+    assert seen[0] == seen[1]
+    assert seen[0][1:] == ("Boom", None, None)
+
+
+@pytest.mark.parametrize("replay,end", [(True, DIVERGED), (False, COMPLETED)])
+def test_isolated_app_finds_a_random_key_in_the_first_test(isolate_app: Any, replay: bool, end: Any) -> None:
+    app = App(":memory:")
+    charge = app.effect(name="charge", key=lambda payment: payment)(lambda payment: None)
+    fulfil = app.handler(name="fulfil")(lambda _: charge(str(uuid.uuid4())))
+    isolate_app(app) if replay else isolate_app(app, replay=False)
+
+    job = fulfil.submit(1, id="a")
+    app.recover()
+    assert status(job) == end
+
+
+def test_extra_replay_sees_the_failures_that_the_handler_caught(isolate_app: Any) -> None:
+    app = App(":memory:")
+    send = Stub(Boom())
+
+    @app.effect(permanent=Boom)
+    async def charge() -> None:
+        send()
+
+    @app.handler
+    async def fulfil(order: int) -> str:
+        with contextlib.suppress(EffectFailedError):
+            await charge()
+        return "done"
+
+    isolate_app(app)
+    job = fulfil.submit(1, id="a")
+    app.recover()
+    assert (job.result(), send.count) == ("done", 1)

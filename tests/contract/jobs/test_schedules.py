@@ -1,0 +1,208 @@
+"""Schedules."""
+
+from datetime import UTC, date, datetime, timedelta
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from journal import App, Retry
+from tests.support.apps import DAY
+from tests.support.service import BY, Site
+from tests.support.stubs import Boom, Stub
+from tests.support.threads import wait_until
+
+HOUR = 3600
+
+
+def schedule(site: Site, when: Any, **options: Any) -> Any:
+    """Declare a schedule that adds each tick to `done`, and start it."""
+    handler = site.app.schedule(when, **{"name": "report", **options})(lambda at: site.done.append(at))
+    site.recover()
+    return handler
+
+
+def hours(site: Site) -> list[int]:
+    return [at.hour for at in site.done]
+
+
+def set_time(site: Site, *fields: Any) -> None:
+    site.clock.now = int(datetime(*fields, tzinfo=UTC).timestamp()) * 10**9
+
+
+def test_tick_is_a_job_whose_id_is_its_time(site: Site, app: App) -> None:
+    report = schedule(site, "0 2 * * *", timezone="Europe/Berlin")
+    site.run(until=timedelta(days=2))
+
+    assert [job.id for job in app.jobs()] == ["2026-01-01T01:00:00Z", "2026-01-02T01:00:00Z"]
+    assert [at.isoformat() for at in site.done] == ["2026-01-01T02:00:00+01:00", "2026-01-02T02:00:00+01:00"]
+    assert (report.stream, site.clock()) == ("schedule/report", (1_767_225_600 + 2 * DAY) * 10**9)
+
+
+def test_interval_is_aligned_to_the_epoch(site: Site) -> None:
+    site.clock.advance(100)
+    schedule(site, timedelta(minutes=15))
+    site.run(until=datetime(2026, 1, 1, 0, 45, tzinfo=UTC))
+    assert [at.minute for at in site.done] == [15, 30, 45]
+
+
+def test_fast_forward_without_an_end_ignores_ticks(site: Site) -> None:
+    schedule(site, 60)
+    site.run()
+    assert site.done == []
+
+
+@pytest.mark.parametrize(
+    "when,day,expected",
+    [
+        ("30 2 * * *", (2026, 3, 29), ["03:00+0200"]),
+        ("30 2 * * *", (2026, 10, 25), ["02:30+0200"]),
+        ("30 * * * *", (2026, 3, 29), ["01:30+0100", "03:30+0200", "04:30+0200"]),
+        ("30 * * * *", (2026, 10, 25), ["02:30+0200", "02:30+0100", "03:30+0100"]),
+    ],
+)
+def test_change_of_the_clocks(site: Site, when: str, day: Any, expected: list[str]) -> None:
+    set_time(site, *day)
+    schedule(site, when, timezone="Europe/Berlin")
+    site.run(until=3 * HOUR)
+    assert [f"{at:%H:%M%z}" for at in site.done] == expected
+
+
+def test_start_in_a_repeated_hour_does_not_run_its_first_pass(site: Site) -> None:
+    set_time(site, 2026, 10, 25, 1, 10)
+    schedule(site, "30 2 * * *", timezone="Europe/Berlin")
+    site.run(until=2 * HOUR)
+    assert site.done == []
+
+
+@pytest.mark.slow
+@pytest.mark.lmdb
+@pytest.mark.parametrize(
+    "zone,time",
+    [
+        ("Europe/Berlin", "30 2"),
+        ("America/New_York", "30 1"),
+        ("America/Santiago", "0 0"),
+        ("Asia/Kathmandu", "0 0"),
+        ("Australia/Lord_Howe", "45 1"),
+        ("Australia/Lord_Howe", "15 2"),
+        ("UTC", "0 0"),
+    ],
+)
+def test_year_of_daily_ticks_has_each_day_once(site: Site, zone: str, time: str) -> None:
+    site.clock.now = int(datetime(2026, 12, 31, 23, tzinfo=ZoneInfo(zone)).timestamp()) * 10**9
+    schedule(site, f"{time} * * *", timezone=zone)
+    site.run(until=timedelta(days=365))
+    assert [at.date() for at in site.done] == [date(2027, 1, 1) + timedelta(days) for days in range(365)]
+
+
+@pytest.mark.parametrize("when", [HOUR, "0 * * * *"])
+@pytest.mark.parametrize("missed,expected", [("latest", [3]), ("all", [1, 2, 3])])
+def test_ticks_that_no_worker_saw(site: Site, when: Any, missed: str, expected: list[int]) -> None:
+    schedule(site, when, missed=missed)
+    site.clock.advance(3.5 * HOUR)
+    site.deploy()
+    schedule(site, when, missed=missed)
+
+    assert hours(site) == expected
+    assert [line.values["count"] for line in site.logger.named("ticks_skipped")] == [2] * (missed == "latest")
+
+
+@pytest.mark.parametrize("when,last", [("* * * * *", "2026-01-21T00:00"), ("* * 1-7 1 *", "2026-01-07T23:59")])
+def test_latest_tick_is_found_after_a_long_outage(site: Site, when: str, last: str) -> None:
+    schedule(site, when)
+    site.recover(after=20 * DAY)
+    assert [f"{at:%Y-%m-%dT%H:%M}" for at in site.done] == [last]
+
+
+def test_clock_that_moves_back_repeats_no_tick(site: Site) -> None:
+    schedule(site, HOUR)
+    site.run(until=2 * HOUR)
+    site.clock.advance(-2 * HOUR)
+    site.run(until=3 * HOUR)
+    assert hours(site) == [1, 2, 3]
+
+
+def test_changed_schedule_starts_after_its_first_use(site: Site) -> None:
+    schedule(site, "0 23 * * *")
+    site.clock.advance(2.5 * HOUR)
+    site.deploy()
+    schedule(site, "0 * * * *", missed="all")
+    site.run(until=HOUR)
+    assert hours(site) == [3]
+
+
+@pytest.mark.parametrize("missed,expected", [("latest", [2]), ("all", [1, 2])])
+def test_ticks_pile_up_during_a_pause(site: Site, app: App, missed: str, expected: list[int]) -> None:
+    schedule(site, HOUR, missed=missed)
+    site.admin.pause("handler", "report", **BY)
+    site.run(until=2 * HOUR)
+    assert list(app.jobs()) == []
+    site.admin.resume("handler", "report", **BY)
+    site.recover()
+    assert hours(site) == expected
+
+
+@pytest.mark.parametrize("missed,expected", [("latest", [1, 3]), ("all", [1, 2, 3])])
+def test_schedule_without_overlap_waits_for_its_unfinished_job(
+    site: Site, app: App, missed: Any, expected: Any
+) -> None:
+    @app.schedule(HOUR, overlap=False, missed=missed)
+    def report(at: datetime) -> None:
+        if at.hour == 1:
+            app.sleep("slow", 2.5 * HOUR)
+        site.done.append(at)
+
+    site.run(until=3.75 * HOUR)
+    assert hours(site) == expected
+
+
+def test_parked_job_does_not_stop_its_schedule(site: Site, app: App) -> None:
+    body = Stub(Boom(), None)
+    app.schedule(HOUR, name="report", overlap=False, retry=Retry(attempts=1))(lambda at: body())
+    site.run(until=2 * HOUR)
+    assert [job.status for job in app.jobs()] == ["parked", "completed"]
+
+
+def test_tick_that_was_run_by_hand_is_skipped(site: Site) -> None:
+    report = schedule(site, HOUR, overlap=False)
+    report.submit(datetime(2026, 1, 1, 9, tzinfo=UTC), id="2026-01-01T02:00:00Z")
+    site.run(until=3 * HOUR)
+    assert hours(site) == [9, 1, 3]
+
+
+def test_schedule_continues_after_its_stream_is_reset(site: Site, app: App) -> None:
+    schedule(site, HOUR)
+    site.run(until=HOUR)
+    app.journal.reset("schedule/report")
+    site.run(until=HOUR)
+    assert hours(site) == [1, 2]
+
+
+def test_workers_create_one_job_per_tick(site: Site, app: App) -> None:
+    schedule(site, HOUR, missed="all")
+    with app.worker(), app.worker(), app.worker(handlers=[]):
+        for hour in range(1, 4):
+            site.clock.advance(HOUR)
+            wait_until(lambda: hour in hours(site))
+    assert hours(site) == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    "when,options,error,text",
+    [
+        ("0 2 * *", {}, ValueError, "five fields"),
+        ("61 2 * * *", {}, ValueError, "invalid cron"),
+        ("0 0 30 2 *", {}, ValueError, "0 0 30 2"),
+        (0.5, {}, ValueError, "whole number"),
+        (0, {}, ValueError, "when"),
+        (print, {}, TypeError, "cron expression or a duration"),
+        (60, {"timezone": "Mars/Olympus"}, ValueError, "Mars/Olympus"),
+        (60, {"timezone": UTC}, TypeError, "Europe/Berlin"),
+        (60, {"missed": "none"}, ValueError, "'latest' or 'all'"),
+        (60, {"overlap": "no"}, TypeError, "overlap"),
+    ],
+)
+def test_bad_schedule_raises_at_decoration(when: Any, options: Any, error: type[Exception], text: str) -> None:
+    with pytest.raises(error, match=text):
+        App(":memory:").schedule(when, **options)

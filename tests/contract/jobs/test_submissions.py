@@ -1,0 +1,121 @@
+"""Declaring handlers, submitting operations and finding jobs."""
+
+import asyncio
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from journal import App, IdentityConflictError, InvalidOperationError, Reducer
+from tests.support.service import BY, Site, status
+
+
+def test_handler_without_a_stream_uses_its_name(app: App) -> None:
+    @app.handler
+    def bare(order: int) -> None: ...
+
+    @app.handler(name="renamed")
+    def with_options(order: int) -> None: ...
+
+    assert (bare.stream, with_options.stream) == ("bare", "renamed")
+
+
+def test_submit_all_is_atomic_and_returns_jobs_in_order(site: Site, app: App) -> None:
+    @app.handler
+    def double(number: int) -> int:
+        return 2 * number
+
+    double.submit(1, id="a")
+    items: Any
+    for items, error in (
+        ([("b", 2), ("a", 9)], IdentityConflictError),
+        ([("b", 2), ("c", "three")], InvalidOperationError),
+        ([("b", 2), 3], TypeError),
+        ("b2", TypeError),
+    ):
+        with pytest.raises(error):
+            double.submit_all(items)
+    assert ([job.id for job in app.jobs()], double.submit_all([])) == (["a"], [])
+
+    jobs = asyncio.run(double.submit_all_async(pair for pair in [("b", 2), ("a", 1), ("b", 2)]))
+    site.recover()
+    assert [job.result(0) for job in jobs] == [4, 2, 4]
+
+
+@pytest.mark.parametrize("delay,error", [(-1, ValueError), (datetime(2030, 1, 1), ValueError), ("1h", TypeError)])  # noqa: DTZ001 - the mistake
+def test_bad_delay_is_refused(app: App, delay: Any, error: type[Exception]) -> None:
+    with pytest.raises(error, match="delay"):
+        app.handler(name="work")(lambda _: None).submit(1, id="a", delay=delay)
+    assert list(app.jobs()) == []
+
+
+def labelled(app: App, name: str = "collect", stream: str | None = None) -> Any:
+    return app.handler(stream, name=name, labels=lambda invoice: invoice)(lambda _: None)
+
+
+def ids(app: App, **filters: Any) -> list[str]:
+    return [job.id for job in app.jobs(**filters)]
+
+
+def test_jobs_are_found_by_label_before_and_after_they_run(site: Site, app: App) -> None:
+    collect, remind = labelled(app), labelled(app, "remind")
+    collect.submit_all(
+        [
+            ("c", {"customer": "ann", "plan": "pro"}),
+            ("b", {"customer": "bob", "plan": "pro"}),
+            ("a", {"customer": "ann"}),
+        ]
+    )
+    site.clock.advance(1)
+    remind.submit({"customer": "ann"}, id="r")
+
+    for current, other in (("pending", "completed"), ("completed", "pending")):
+        assert ids(app, labels={"customer": "ann"}) == ["c", "a", "r"]
+        assert ids(app, labels={"customer": "ann", "plan": "pro"}, status=current) == ["c"]
+        assert ids(app, labels={"customer": "ann"}, handler=remind) == ["r"]
+        assert ids(app, labels={"customer": "ann"}, status=other) == ids(app, labels={"customer": "eve"}) == []
+        assert collect.job("a").info().labels == {"customer": "ann"}
+        site.recover()
+    with pytest.raises(TypeError, match="label 'customer'"):
+        ids(app, labels={"customer": 7})
+
+
+def test_other_handlers_of_a_stream_get_their_labels_from_a_worker(site: Site, app: App) -> None:
+    collect, _ = labelled(app, stream="invoices"), labelled(app, "audit", "invoices")
+    collect.submit({"customer": "ann"}, id="a")
+    assert [job.handler for job in app.jobs(labels={"customer": "ann"})] == ["collect"]
+    site.recover()
+    assert {job.handler for job in app.jobs(labels={"customer": "ann"})} == {"audit", "collect"}
+
+
+def test_more_than_eight_labels_park_the_job(site: Site, app: App) -> None:
+    job = labelled(app).submit({str(number): "x" for number in range(9)}, id="a")
+    site.recover()
+    assert (status(job), "at most 8" in job.info().error) == (("parked", "invalid-operation"), True)
+
+
+def test_erasure_removes_labels_and_tracebacks(site: Site, app: App) -> None:
+    job = app.handler(name="collect", labels=lambda name: {"customer": name})(lambda name: {}[name]).submit(
+        "ann-7", id="a"
+    )
+    site.recover()
+    job.cancel()
+    site.admin.erase("collect", "a", **BY)
+
+    assert (ids(app, labels={"customer": "ann-7"}), job.info().labels) == ([], {})
+    assert "ann-7" not in repr(list(app.journal.log()))
+
+
+def test_running_job_names_its_worker(site: Site, app: App) -> None:
+    job: Any = app.handler(name="work")(lambda _: job.info().worker).submit(1, id="a")
+    site.recover()
+    assert (job.result(0).rpartition(":")[2].isdecimal(), job.info().worker) == (True, None)
+
+
+def test_labels_and_delays_leave_the_state_of_a_stream_intact(site: Site) -> None:
+    counter = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
+    collect = labelled(site.deploy(state=counter))
+    for batch in range(3):
+        collect.submit_all((f"{batch}-{number}", {"customer": "ann"}) for number in range(45))
+    collect.submit({}, id="last", delay=60)
+    assert site.deploy(state=counter).journal.load("collect").state == 136

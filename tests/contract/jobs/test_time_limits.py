@@ -1,0 +1,83 @@
+"""`run_timeout`, and calls that hang."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from journal import App, Retry
+from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Stub
+from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
+
+
+@pytest.mark.parametrize("kind,options", [("step", {}), ("effect", {"idempotent": True, "not_performed": OSError})])
+def test_repeatable_coroutine_is_cancelled_and_retried(site: Site, app: App, kind: str, options: Any) -> None:
+    seconds = Stub(TIMEOUT_SECONDS, 0)
+
+    @getattr(app, kind)(run_timeout=0.02, permanent=TimeoutError, **options)
+    async def fetch() -> str:
+        if delay := seconds():
+            await asyncio.sleep(delay)
+        return "feed"
+
+    @app.handler
+    async def poll(feed: int) -> Any:
+        return await fetch()
+
+    job = poll.submit(1, id="a")
+    site.recover()
+    assert status(job) == ("waiting", "retry")
+    assert "run_timeout" in job.info().error
+    site.run()
+    assert job.result(0) == "feed"
+
+
+def test_step_does_not_inherit_the_time_limit_of_the_app(site: Site) -> None:
+    app = site.deploy(run_timeout=0.001)
+
+    @app.step(retry=Retry(attempts=1))
+    async def think() -> None:
+        await asyncio.sleep(0.02)
+
+    @app.handler
+    async def answer(question: int) -> None:
+        await think()
+
+    job = answer.submit(1, id="a")
+    site.run()
+    assert status(job) == COMPLETED
+
+
+@pytest.mark.parametrize("cause", ["plain", "at most once", "cancelled"])
+def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App, cause: str) -> None:
+    socket = BlockingStub("answer")
+    run_timeout = None if cause == "cancelled" else 0.01
+
+    @app.effect(idempotent=True, run_timeout=run_timeout)
+    def fetch() -> str:
+        return str(socket())
+
+    @app.effect(run_timeout=run_timeout)
+    async def charge() -> str:
+        return str(await asyncio.to_thread(socket))
+
+    @app.handler
+    async def hang(_: int) -> str:
+        return await (charge() if cause == "at most once" else asyncio.to_thread(fetch))
+
+    reset = app.handler(name="reset")(lambda _: "done")
+    job = hang.submit(1, id="a")
+    with app.worker():
+        try:
+            socket.wait_until_entered()
+            if cause == "cancelled":
+                job.cancel()
+            assert reset.submit(1, id="r").result(TIMEOUT_SECONDS) == "done"
+            wait_until(lambda: site.admin.status().overdue == 1)
+            assert job.info().status == ("cancelled" if cause == "cancelled" else "running")
+        finally:
+            socket.open()
+        if cause != "cancelled":
+            assert job.result(TIMEOUT_SECONDS) == "answer"
+    assert (socket.count, [record.phase for record in app.journal.effects()]) == (1, ["accepted"])
