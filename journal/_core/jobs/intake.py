@@ -51,10 +51,15 @@ class Progress(msgspec.Struct, frozen=True):
 def register(ctx: Context, handlers: Collection[HandlerSpec], effects: Collection[str]) -> Steps[None]:
     """Save the handlers and effects that are new. Raise `ValueError` and save none if a handler is invalid."""
     head = yield Read(lambda reader: reader.head())
-    decide = partial(_registration, handlers, effects, head, ctx.now())
-    write = yield Read(partial(decide, _=None))
-    if write.rows:
-        yield Decision(decide)
+    if not (yield Read(partial(_is_registered, handlers, effects))):
+        yield Decision(partial(_registration, handlers, effects, head, ctx.now()))
+
+
+def _is_registered(handlers: Collection[HandlerSpec], effects: Collection[str], reader: Reader) -> bool:
+    """Return whether everything is saved. Only a commit may reject a handler, since another process may be saving it."""
+    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()}
+    names = reading.get_all(reader, [store.EFFECT_NAMES + name.encode() for name in effects])
+    return all(names.values()) and all(streams.get(handler.name) == handler.stream for handler in handlers)
 
 
 def _registration(
