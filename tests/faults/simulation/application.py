@@ -1,6 +1,7 @@
 """The simulated `App`, in an old and a new version.
 
-The new version makes its calls in reverse order, adds the effect "extra", and declares "mail" with `key=`.
+The new version adds the effect "extra" behind `patched`, and declares "mail" with `key=`. In some simulations it also
+makes its calls in reverse order.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 from itertools import groupby
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import journal
 from tests.faults.simulation.processes import Process
@@ -31,6 +32,13 @@ def effect_key(name: str, order: str, *, is_new: bool) -> tuple[Any, ...]:
     return (name, order) if name == "mail" and is_new else ("fulfil", 1, order, name)
 
 
+class Progress(NamedTuple):
+    """The calls that one execution of a handler has made, and the results that it has seen."""
+
+    called: set[str]
+    seen: dict[str, Any]
+
+
 class AppProcess(Process):
     """A process with one version of the app, whose functions are either all plain or all async."""
 
@@ -39,11 +47,13 @@ class AppProcess(Process):
     def __init__(self, sim: JobSimulation) -> None:
         super().__init__(sim)
         self.is_new = sim.is_deploying and self.owner % 2 == 0
-        self.is_async = sim.chance(0.4)
+        self.is_async = sim.chance(sim.async_probability)
         app = self.app = journal.App(self.location, concurrency=sim.random.choice((1, 3)))
         app._sessions._open_journal = self._open_once
         self.functions = {name: self._declare(name) for name in EFFECTS if name != "extra" or self.is_new}
-        self.functions["step"] = app.step(name="step", retry=sim.retry, exclude=["seen"])(self._adapt(self._compute))
+        self.functions["step"] = app.step(name="step", retry=sim.retry, exclude=["progress"])(
+            self._adapt(self._compute)
+        )
         ordered_by = sim.queues.__getitem__ if sim.is_ordered else None
         declare = app.handler("orders", name="fulfil", ordered_by=ordered_by, retry=sim.retry)
         self.handler: Any = declare(self._fulfil_async if self.is_async else self._fulfil)
@@ -58,17 +68,17 @@ class AppProcess(Process):
         super()._clean_up()
 
     def _adapt(self, function: Callable[[str, Any], Any]) -> Any:
-        async def in_thread(order: str, seen: Any) -> Any:
-            return await self.run(lambda: function(order, seen))
+        async def in_thread(order: str, progress: Any) -> Any:
+            return await self.run(lambda: function(order, progress))
 
         return in_thread if self.is_async else function
 
     def _declare(self, name: str) -> Any:
         sim, example = self.sim, self.sim.recipient(name, "0")
 
-        def run(order: str, seen: Any) -> Any:
-            if seen is not None and not self.is_killed:
-                sim.check_run(self, order, seen)
+        def run(order: str, progress: Any) -> Any:
+            if progress is not None and not self.is_killed:
+                sim.check_run(self, order, progress)
             return sim.recipient(name, order).run()
 
         is_keyed = effect_key(name, "0", is_new=self.is_new)[0] == name
@@ -81,7 +91,7 @@ class AppProcess(Process):
             on_uncertain=sim.on_uncertain[name],
             grace=example.grace,
             run_timeout=example.run_timeout,
-            exclude=["seen", "order"] if name == "shared" else ["seen"],
+            exclude=["progress", "order"] if name == "shared" else ["progress"],
         )(self._adapt(run))
         if example.lookup:
             effect.reconcile(self._look_up)
@@ -90,25 +100,28 @@ class AppProcess(Process):
     def _look_up(self) -> Any:
         return self.sim.recipients[journal.current_attempt().key].reconcile()
 
-    def _compute(self, order: str, seen: Any) -> Any:
+    def _compute(self, order: str, progress: Any) -> Any:
         self.sim.may_raise()
         return self.sim.steps
 
     def _plan(self, order: str) -> list[str]:
         names = [name for name in self.sim.plans[order] if name in self.functions or name in WAITS]
-        return names[::-1] if self.is_new else names
+        return names[::-1] if self.is_new and self.sim.reorders else names
 
-    def _call(self, name: str, order: str, seen: dict[str, Any]) -> Any:
+    def _call(self, name: str, order: str, progress: Progress) -> Any:
         app = self.app
+        progress.called.add(name)
         if name == "sleep":
             self.sim.wake_times.setdefault(order, self.sim.now() + SLEEP_SECONDS * SECOND)
             return (app.sleep_async if self.is_async else app.sleep)(name, SLEEP_SECONDS)
         if name == "approval":
+            if not self.is_closing and self.sim.injects("delivery-races"):
+                self.sim.deliver(order)
             wait_for = app.wait_for_async if self.is_async else app.wait_for
             return wait_for(name, timeout=self.sim.approval_timeout, default="expired")
-        if self.sim.injects("cancel-races"):
+        if not self.is_closing and self.sim.injects("cancel-races"):
             self.sim.cancel(order)
-        return self.functions[name](order, seen.copy())
+        return self.functions[name](order, progress._replace(seen=progress.seen.copy()))
 
     @contextlib.contextmanager
     def _catching(self, name: str, order: str, seen: dict[str, Any]) -> Iterator[None]:
@@ -128,19 +141,22 @@ class AppProcess(Process):
                 self.sim.check(self.sim.now() >= self.sim.wake_times[order], "sleep ended early", order)
 
     def _fulfil(self, order: str) -> Any:
-        seen: dict[str, Any] = {}
+        progress = Progress(set(), {})
         for name in self._plan(order):
-            with self._catching(name, order, seen):
-                seen[name] = self._call(name, order, seen)
-        return seen
+            with self._catching(name, order, progress.seen):
+                if name != "extra" or self.app.patched("extra"):
+                    progress.seen[name] = self._call(name, order, progress)
+        return progress.seen
 
     async def _fulfil_async(self, order: str) -> Any:
-        seen: dict[str, Any] = {}
+        progress = Progress(set(), {})
 
         async def call(name: str) -> None:
-            with self._catching(name, order, seen):
-                seen[name] = await self._call(name, order, seen)
+            with self._catching(name, order, progress.seen):
+                if name != "extra" or await self.app.patched_async("extra"):
+                    progress.seen[name] = await self._call(name, order, progress)
 
-        for _, names in groupby(self._plan(order), lambda name: name in WAITS and name):
-            await asyncio.gather(*map(call, names))
-        return seen
+        for _, group in groupby(self._plan(order), lambda name: name in self.sim.awaited_alone and name):
+            calls = [call(name) for name in group]
+            await (asyncio.gather(*calls) if len(calls) > 1 else calls[0])
+        return progress.seen

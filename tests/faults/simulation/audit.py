@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
+from journal._core.jobs import late_successes
+from journal._core.jobs.waits import _ValueArrived
+from journal._core.requests import Suspended
 from journal._records import (
     ACCEPTED,
     AT_MOST_ONCE,
@@ -20,12 +25,13 @@ from journal._records import (
     UNCERTAIN,
     VIA_RECONCILE,
     VIA_RESOLVE,
+    VIA_RUN,
     EffectEntry,
     OperationRecord,
     StepRecord,
 )
 from journal._runtime.singleflight import current_scope
-from journal._store import EFFECTS, Decision, Pending, Row, superseded
+from journal._store import EFFECTS, Decision, Pending, Row, read_restored, superseded
 from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:
@@ -72,7 +78,7 @@ class Audit:
         for row in rows:
             record = row.record
             if isinstance(record, EffectEntry) and record.phase is LATE:
-                check(record.owner == process.owner and not record.previous, "invalid late outcome", row)
+                check(self._is_valid_late_outcome(process, record), "invalid late outcome", row)
             elif isinstance(record, EffectEntry):
                 self._check_event(process, row, rows[-1].record)
             elif isinstance(record, StepRecord):
@@ -83,6 +89,12 @@ class Audit:
                 check(record.op_id not in op_ids, "duplicate operation", row)
             self.sim.check_record(process, row)
             self.log.append(row)
+
+    def _is_valid_late_outcome(self, process: Process, entry: EffectEntry) -> bool:
+        if not entry.previous:
+            return entry.owner == process.owner
+        original = self.log[entry.previous - 1].record  # A worker marks it as dealt with.
+        return original.via is VIA_RUN and entry == replace(original, via=VIA_RECONCILE, previous=entry.previous)
 
     def _check_event(self, process: Process, row: Row, last_of_commit: Any) -> None:
         entry = row.record
@@ -178,11 +190,12 @@ class Audit:
             return None
         return "negative answer within grace was recorded" if asked_at < ended_at + last.grace else None
 
-    def history(self, key: Any) -> list[EffectEntry]:
-        """Return a key's events since it was last cleared."""
+    def history(self, key: Any, through: float = math.inf) -> list[EffectEntry]:
+        """Return a key's events since it was last cleared, up to a position."""
         history: list[EffectEntry] = []
         for row in self.events[key]:
-            history = [] if row.record.phase is CLEARED else [*history, row.record]
+            if row.position <= through:
+                history = [] if row.record.phase is CLEARED else [*history, row.record]
         return history
 
     def _is_held(self, key: Any) -> bool:
@@ -223,15 +236,21 @@ class Audit:
         key, seen, process = current_attempt().key, current_entry(), call.process
         self.sim.log(f"{call} looks up {key}")
         is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and recipient.window)
-        is_known = seen in self._written_in or seen.phase is RELEASED or process.is_restored
+        is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(process)
         self.sim.check(is_open and is_known, "lookup without an open intent", key)
         self.sim.check(not self._is_in_flight_elsewhere(seen, process), "lookup of an effect in flight", key)
         scope = current_scope.get()
         if scope and not all(lease.is_released for lease in scope.calls):  # Otherwise its caller has left.
             self._lookups[process, key] = (self.position(key), self.sim.now())
 
+    def _may_be_lost(self, process: Process) -> bool:
+        """Return whether a restore may have lost an attempt. Jobs allow for that even after the confirmation."""
+        return process.is_restored or (self.sim.name == "jobs" and read_restored(self.sim.store) is not None)
+
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
+        if isinstance(write.result, Suspended | _ValueArrived):  # The decision has rejected its own write.
+            return
         self.sim.check(isinstance(write.result, JournalError), "unexpected error in a commit", write.result)
         if isinstance(write.request, Decision) or not process.can_commit:
             self.excuse(process)
@@ -251,7 +270,8 @@ class Audit:
         """Check that an effect is settled, and that its recipient has it if it is accepted."""
         history, recipient = self.history(key), self.sim.recipients[key]
         self.sim.check(history and history[-1].phase in SETTLED, "effect is not settled", key)
-        if history and history[-1].phase is ACCEPTED and history[-1].via is not VIA_RESOLVE:
+        is_decided = history and history[-1].via is VIA_RESOLVE and history[-1].reason != late_successes.REASON
+        if history and history[-1].phase is ACCEPTED and not is_decided:
             is_delivered = recipient.deliveries and history[-1].proof == msgspec.json.encode(recipient.proof)
             self.sim.check(is_delivered, "accepted effect was not delivered", key)
 

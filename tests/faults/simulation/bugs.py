@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from journal._core import recover as recovery
 from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
-from journal._core.jobs import changes as jobs, history, reading, topics
+from journal._core.jobs import changes as jobs, history, reading, sweeps, topics
 from journal._core.jobs.execution import Execution
+from journal._core.jobs.replay import Replay
 from journal._core.requests import Acquire, Run
 from journal._records import VIA_RECONCILE, VIA_RUN, Via
 from recovery import Verdict
@@ -25,8 +26,8 @@ class Bug(NamedTuple):
     attribute: str
     wrapper: Callable[..., Any]
     violation: str
-    faults: dict[str, float] | None = None
-    """Probabilities that expose the bug sooner."""
+    settings: dict[str, Any] | None = None
+    """Probabilities of faults, and other settings, that expose the bug sooner."""
 
 
 def _unguarded(via: Via | None) -> Bug:
@@ -50,6 +51,24 @@ def _never_reconcile(real: Any, *case: Any) -> Any:
 
 def _do_nothing(*_: Any) -> Any:
     return ()
+
+
+def _find_nothing(*_: Any) -> Any:
+    yield from ()
+
+
+def _rescue_by_first_owner(real: Any, *arguments: Any) -> Any:
+    """Let the first owner that `rescue` checks decide whether all owners are alive."""
+    steps, answer, verdicts = real(*arguments), None, []
+    while True:
+        try:
+            request = steps.send(answer)
+        except StopIteration as end:
+            return end.value
+        answer = yield request
+        if isinstance(answer, bool):
+            verdicts.append(answer)
+            answer = verdicts[0]
 
 
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
@@ -79,10 +98,14 @@ EFFECT_BUGS: Final = {
 }
 
 
+_CROWD: Final = {"processes": 4, "callers": 12, "orders": 5, "calls": 7, "always-silent": 0}
+
 JOB_BUGS: Final = {
     "intent ignores the claim": Bug(Execution, "guards", lambda *_: {}, "claim|finished job", {"cancel-races": 0.5}),
     "suspension can be caught": Bug(Execution, "check", _do_nothing, "after its suspension"),
-    "delivery does not wake the job": Bug(topics, "has_changed", lambda *_: False, "stranded|idle"),
+    "delivery does not wake the job": Bug(
+        topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}
+    ),
     "cancelled intent stays open": Bug(
         jobs, "_open_effects", _do_nothing, "not reconciled", {"reply-lost": 0.8, "cancel-races": 0.5}
     ),
@@ -91,7 +114,11 @@ JOB_BUGS: Final = {
         "requirements",
         _do_nothing,
         "duplicate|replay|stranded",
-        {"application-raises": 0.6},
+        {"application-raises": 0.6, "deploys": True, "calls": 7},
     ),
     "live claim is taken": Bug(reading, "is_alive", lambda *_, **__: False, "live worker"),
+    "one owner stands for all": Bug(sweeps, "rescue", _rescue_by_first_owner, "live worker", _CROWD),
+    "path is not checked": Bug(
+        Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
+    ),
 }

@@ -11,9 +11,9 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
-from journal._records import UNCERTAIN, CallRecord, EventRecord, JobRecord, OperationRecord
+from journal._records import FAILED, UNCERTAIN, CallRecord, EventRecord, JobRecord, OperationRecord
 from journal._store import Row
-from tests.faults.simulation.application import EFFECTS, WAITS, AppProcess, effect_key
+from tests.faults.simulation.application import EFFECTS, WAITS, AppProcess, Progress, effect_key
 from tests.faults.simulation.audit import SETTLED, current_entry, is_open
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.recipients import Recipient
@@ -32,17 +32,23 @@ class JobSimulation(Simulation):
     name = "jobs"
     process_type = AppProcess
     event_probabilities = (0.02, 0.05, 0.1)
+    has_timers = True
+    wait_timeout = 2
 
     def set_up(self) -> Events:
         choose, names = self.random.choice, (*EFFECTS, *WAITS, "step")
-        orders = [str(number) for number in range(choose((1, 2, 5)))]
-        self.plans = {order: self.random.sample(names, choose((2, 4, 7))) for order in orders}
+        orders = [str(number) for number in range(self.setting("orders", 1, 2, 5))]
+        self.plans = {order: self.random.sample(names, self.setting("calls", 2, 4, 7)) for order in orders}
         self.queues = {order: choose("aab") for order in orders}
         self.is_ordered = self.chance(0.3)
-        self.is_deploying = self.chance(0.5)
+        self.is_deploying = self.setting("deploys", False, True)
+        self.reorders = self.is_deploying and self.setting("reorders", False, True)
+        self.async_probability = choose((0, 0.4, 1))
+        self.awaited_alone = choose((WAITS, WAITS, ()))
+        """The calls that an async handler does not gather with their neighbours."""
         self.retry = journal.Retry(attempts=choose((2, 10)), initial=10, maximum=50)
         self.on_uncertain: dict[str, Any] = {name: choose(("park", "raise", "continue")) for name in EFFECTS}
-        self.approval_timeout = choose((None, 0, 50))
+        self.approval_timeout = self.setting("approval-timeout", None, 0, 50)
         self.wake_times: dict[str, int] = {}
         self.fault_probabilities["run-interrupted"] = 0  # A task of `gather` would pass it to the event loop.
         self._acted_on: dict[tuple[str, str], Any] = {}
@@ -55,7 +61,7 @@ class JobSimulation(Simulation):
                 self.recipients[old] = self.recipients[new] = example.copy_for(old)
         for order in orders if self.chance(0.7) else ():
             self._submit(order)
-        return {self._deliver: (2, 8), self.cancel: (0, 1, 4), self._retry: (0, 4), self.restore: (0, 0, 0, 1)}
+        return {self.deliver: (2, 8), self.cancel: (0, 1, 4), self._retry: (0, 4), self.restore: (0, 0, 0, 1)}
 
     def recipient(self, name: str, order: str) -> Recipient:
         """Return the recipient of a job's effect. It is the same for both versions of the app."""
@@ -108,8 +114,8 @@ class JobSimulation(Simulation):
         name = f"{str(change).removeprefix('operator.methodcaller')} for job {order}"
         self._start(name, lambda process: change(process.handler.job(order)), check, errors)
 
-    def _deliver(self) -> None:
-        order, value = self._any_order(), self.random.choice(("yes", "no"))
+    def deliver(self, order: str = "") -> None:
+        order, value = order or self._any_order(), self.random.choice(("yes", "no"))
 
         def check(is_delivered: bool) -> None:
             first = self._event(order)
@@ -122,7 +128,7 @@ class JobSimulation(Simulation):
         self._change(order, methodcaller("cancel"), lambda _: self.check(self._is_finished(order), "cancel was lost"))
 
     def _retry(self) -> None:
-        self._change(self._any_order(), methodcaller("retry"))
+        self._change(self._any_order(), methodcaller("retry", accept_changes=self.chance(0.5)))
 
     def _submitted(self) -> list[str]:
         return [row.record.op_id for row in self.audit.rows(OperationRecord)]
@@ -161,24 +167,53 @@ class JobSimulation(Simulation):
                 owner = self.processes[last.owner - 1]
                 self.check(owner.closed_reason or owner.silent_until >= 0, "claim of a live worker was taken", order)
         if job.status == "running":
-            self.check(last is None or (last.due_at is not None and last.due_at <= job.at), "job was not due", order)
+            # The clock may have gone back since a worker found the job due.
+            is_due = last is None or (last.due_at is not None and last.due_at <= max(last.at, job.at))
+            self.check(is_due, "job was not due", order)
             submitted = self._submitted()
             for other in submitted[: submitted.index(order)] if self.is_ordered else ():
                 has_ended = self._is_finished(other) and not self._job(other).owner
                 self.check(has_ended or self.queues[other] != self.queues[order], "job ran out of order", order)
+        elif job.reason == "diverged" or job.has_stalled:
+            # A plain and an async handler make their calls in different orders. So may a branch after a rollback.
+            may_differ = self.async_probability and (self.is_deploying or self.async_probability < 1)
+            self.check(self.reorders or may_differ, "unchanged handler diverged", order, job.error)
         elif job.status == "completed":
             seen = msgspec.json.decode(job.result or b"")
+            self._check_path(job, job.previous, set(seen))
             self._check_seen(order, seen)
             self.check(seen.keys() >= set(self.plans[order]) - {"extra"}, "job completed early", order)
 
-    def check_run(self, process: Process, order: str, seen: dict[str, Any]) -> None:
-        """Check that a job may run an effect, given the results that its execution has seen."""
+    def check_run(self, process: Process, order: str, progress: Progress) -> None:
+        """Check that a job may run an effect, given the progress of its execution."""
         intent = current_entry()
-        job = self._job(order, next(row.position for row in self.audit.log if row.record == intent))
+        position = next(row.position for row in self.audit.log if row.record == intent)
+        job = self._job(order, position)
         self.check((job.status, job.owner) == ("running", process.owner), "effect started without a claim", order)
         self._runs[budget := (order, intent.key, job.generation)] += 1
         self.check(self._runs[budget] <= self.retry.attempts, "too many attempts", order)
-        self._check_seen(order, seen)
+        self._check_seen(order, progress.seen)
+        claimed_at = next(row.position for row in self.audit.log if row.record is job)
+        earlier = self._effect_calls(order, claimed_at).get(intent.key)
+        if earlier is None or earlier.record.is_skipped:
+            self._check_path(job, claimed_at, progress.called)
+
+    def _effect_calls(self, order: str, before: int) -> dict[bytes, Row]:
+        """Return the last record of each of a job's effect calls, by key."""
+        rows = (row for row in self.audit.rows(CallRecord) if row.position < before and row.record.kind == "effect")
+        return {row.record.key: row for row in rows if row.record.job and self._order_of(row.record) == order}
+
+    def _check_path(self, job: JobRecord, claimed_at: int, called: set[str]) -> None:
+        """Check that an execution has called again each effect that may have happened, ever since its claim."""
+        for key, row in self._effect_calls(job.op_id, claimed_at).items():
+            call = row.record
+            if call.name in called or call.is_skipped or (call.first or row.position) <= job.accepted:
+                continue
+            events = self.audit.events[decode_key(key)]
+            ends = [claimed_at, *(event.position for event in events if event.position > claimed_at)]
+            histories = [self.audit.history(decode_key(key), end) for end in ends]
+            may_have_happened = all(is_open(each) or (each and each[-1].phase in SETTLED) for each in histories)
+            self.check(not may_have_happened, "job took a second path", job.op_id, call.name)
 
     def _check_seen(self, order: str, seen: dict[str, Any]) -> None:
         self.check("suspended" not in seen, "job continued after its suspension", order)
@@ -215,12 +250,19 @@ class JobSimulation(Simulation):
                 calls = [row.record for row in self.audit.rows(CallRecord) if row.record.key == history[-1].key]
                 has_given_up = any(call.failed_lookups >= self.retry.attempts for call in calls)
                 is_repeatable = recipient.deduplicates and not recipient.window
-                self.check(has_given_up or is_repeatable, "open intent was not reconciled", key)
+                is_cancelled = any(call.job and self._job(self._order_of(call)).status == "cancelled" for call in calls)
+                is_left_to_others = is_cancelled and history[-1].phase is FAILED
+                self.check(has_given_up or is_repeatable or is_left_to_others, "open intent was not reconciled", key)
 
     def _unblock(self, job: JobRecord) -> None:
         """Do what an operator would do for a job that cannot continue on its own."""
         if job.reason == "retries-exhausted" or (job.reason == "uncertain" and not job.effect):
             self._change(job.op_id, methodcaller("retry"))
+        elif job.reason == "diverged" and self.chance(0.5):
+            self._change(job.op_id, methodcaller("retry", accept_changes=True))
+        elif job.reason == "diverged":
+            self.any_process().kill()
+            self._recover()
         elif job.reason == "event" and job.due_at is None:
             self._change(job.op_id, methodcaller("deliver", "approval", "yes"))
         elif job.reason == "uncertain":

@@ -78,7 +78,11 @@ class Process:
         """The last step in which other processes see it as silent."""
         self.can_commit = True
         self.journal = journal.open(
-            self.location, clock=sim.now, logger=SILENT_LOGGER, inline_reconcile=sim.chance(0.5)
+            self.location,
+            clock=sim.now,
+            logger=SILENT_LOGGER,
+            inline_reconcile=sim.chance(0.5),
+            wait_timeout=sim.wait_timeout,
         )
         self.async_journal = journal.AsyncJournal(self.journal._handle)
 
@@ -222,8 +226,9 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
             patch.setattr(module, "threading", threading)
         patch.setattr(session, "random", sim.random)
         patch.setattr(worker, "Wakeup", PollingWakeup)
-        for module in (handle, worker):  # A sweep every 100 steps.
-            patch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": lambda: sim.steps / 200}))
+        for module in (handle, worker):
+            patch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": sim.monotonic}))
+        patch.setattr(sync_driver, "time", SimpleNamespace(**vars(time) | {"sleep": lambda _: pause()}))
         patch.setattr(worker, "secrets", SimpleNamespace(randbits=sim.random.getrandbits))
         patch.setattr(worker.Dispatcher, "__hash__", lambda self: self.id)  # Workers are in a set.
         patch.setattr(session.Session, "background_loop", lambda _: sim.loop)

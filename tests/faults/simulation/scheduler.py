@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from collections import defaultdict
 from collections.abc import Callable
@@ -11,9 +12,12 @@ from typing import Any, Final
 from greenlet import getcurrent, greenlet
 
 from journal import NotPerformed
+from journal._runtime.threads import POLL_SECONDS
 from tests.support.stubs import Boom
 
 SECOND: Final = 1_000_000_000
+STEPS_PER_MONOTONIC_SECOND: Final = 200
+"""Polls and timeouts follow the monotonic clock. It is slow, so that a worker does not spend every step on polling."""
 DRAIN_STEPS_MAX: Final = 50_000
 """Without faults, all calls end within this many steps."""
 
@@ -29,6 +33,9 @@ class Interrupt(KeyboardInterrupt):
 class Scheduler:
     """Runs one thread at a time, up to its next `pause`. A step takes one simulated second."""
 
+    has_timers = False
+    """Whether the timers of the event loop expire. Without them, a lost wakeup is always a deadlock."""
+
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.steps = 0
@@ -37,6 +44,8 @@ class Scheduler:
         self.threads: list[Thread] = []
         self.ready: list[Thread | Loop] = []
         self.sleeping: defaultdict[int, list[Thread]] = defaultdict(list)
+        self.timers: dict[Thread | Loop, int] = {}
+        """The step at which each wait with a timeout ends."""
         self.stall_probability = self.random.choice((0, 0.02, 0.1))
         self.violations: list[str] = []
         self.loop = Loop(self)
@@ -44,6 +53,18 @@ class Scheduler:
     def now(self) -> int:
         """Return the wall clock in nanoseconds."""
         return (self.steps + self.clock_offset) * SECOND
+
+    def monotonic(self) -> float:
+        """Return the monotonic clock in seconds."""
+        return self.steps / STEPS_PER_MONOTONIC_SECOND
+
+    def set_timer(self, waiter: Thread | Loop, seconds: float) -> None:
+        """Wake a thread or the event loop when the monotonic clock has advanced by `seconds`."""
+        self.timers[waiter] = self.steps + max(math.ceil(seconds * STEPS_PER_MONOTONIC_SECOND), 1)
+
+    def is_idle(self) -> bool:
+        """Return whether nothing will run unless a new call starts."""
+        return not (self.ready or self.sleeping or self.timers)
 
     def chance(self, probability: float) -> bool:
         """Return `True` with the given probability."""
@@ -63,6 +84,9 @@ class Scheduler:
         self.steps += 1
         for thread in self.sleeping.pop(self.steps, ()):
             thread.wake()
+        for waiter in [waiter for waiter, step in self.timers.items() if step <= self.steps]:
+            del self.timers[waiter]
+            waiter.wake()
         if self.ready:
             self.ready.pop(self.random.randrange(len(self.ready))).resume()
 
@@ -74,7 +98,7 @@ class Scheduler:
     def drain(self, step: Callable[[], None]) -> None:
         """Call `step` until every thread and task has ended."""
         end = self.steps + DRAIN_STEPS_MAX
-        while (self.ready or self.sleeping) and self.steps < end:
+        while not self.is_idle() and self.steps < end:
             step()
         self.check(self.steps < end, "livelock")
         self.check(not self.threads and not asyncio.all_tasks(self.loop), "deadlock")
@@ -126,7 +150,7 @@ def pause(steps: int = 0) -> None:
 
 
 class Wakeup:
-    """Replaces the journal's `Wakeup`. It has no timeout, so a lost wakeup is a deadlock."""
+    """Replaces the journal's `Wakeup`. A wait for `POLL_SECONDS` never times out, so a lost wakeup is a deadlock."""
 
     def __init__(self) -> None:
         self._is_set = False
@@ -138,15 +162,20 @@ class Wakeup:
         if self._waiter is not None:
             self._waiter.wake()
 
-    def wait(self, seconds: float = 0) -> bool:
-        """Block until `set` is called."""
-        self._waiter = getcurrent()
+    def wait(self, seconds: float = POLL_SECONDS) -> bool:
+        """Block until `set` is called, and return whether it was."""
+        thread = self._waiter = getcurrent()
+        has_timeout = seconds < POLL_SECONDS
+        if has_timeout:
+            self._waiter.scheduler.set_timer(thread, seconds)
         try:
-            while not self._is_set:
+            while not self._is_set and (not has_timeout or thread in self._waiter.scheduler.timers):
                 self._waiter.block()
+            return self._is_set
         finally:
+            if has_timeout:
+                self._waiter.scheduler.timers.pop(thread, None)
             self._is_set, self._waiter = False, None
-        return True
 
 
 class Event:
@@ -202,19 +231,30 @@ class RLock:
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """An event loop that runs one iteration per step. Its timers never expire."""
+    """An event loop that runs one iteration per step."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         super().__init__()
         self.greenlet = getcurrent()
         self._scheduler = scheduler
+        self._timers: list[asyncio.TimerHandle] = []
 
     def time(self) -> float:
-        return 0
+        return self._scheduler.monotonic() if self._scheduler.has_timers else 0
 
-    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # untyped
+    def wake(self) -> None:
+        """Make the loop runnable."""
         if self not in self._scheduler.ready:
             self._scheduler.ready.append(self)
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # untyped
+        timer = super().call_at(when, callback, *args, context=context)
+        if self._scheduler.has_timers:
+            self._timers.append(timer)
+        return timer
+
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # untyped
+        self.wake()
         return super().call_soon(callback, *args, context=context)
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]  # untyped
@@ -224,8 +264,13 @@ class Loop(asyncio.SelectorEventLoop):
 
     def resume(self) -> None:
         """Run one iteration."""
+        self._timers = [timer for timer in self._timers if timer.when() > self.time()]
         self.stop()
         try:
             self.run_forever()
         except Interrupt:  # Raised by `run` after its caller was cancelled.
             self.call_soon(lambda: None)
+        self._timers = [timer for timer in self._timers if not timer.cancelled()]
+        self._scheduler.timers.pop(self, None)
+        if self._timers:
+            self._scheduler.set_timer(self, min(timer.when() for timer in self._timers) - self.time())

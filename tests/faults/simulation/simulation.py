@@ -9,6 +9,8 @@ from asyncio import CancelledError
 from collections.abc import Callable
 from typing import Any, Final
 
+from greenlet import getcurrent
+
 import journal
 from journal._core.effects.ledger import record_of
 from journal._records import EffectEntry, RestoredRow
@@ -41,8 +43,9 @@ class Simulation(Scheduler, abc.ABC):
     name: str
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
+    wait_timeout: float = 30
 
-    def __init__(self, seed: int, faults: dict[str, float] | None = None) -> None:
+    def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed)
         choose = self.random.choice
         self.seed = seed
@@ -57,9 +60,10 @@ class Simulation(Scheduler, abc.ABC):
         self.has_faults = True
         # One frequent fault hides the others, so each simulation has its own mix.
         self._fault_levels = choose(((0.0,), (0.0, 0.0, 0.02, 0.1), (0.0, 0.02, 0.1, 0.3)))
-        self.fault_probabilities: dict[str, float] = {"always-silent": choose((0, 0, 0, 0.8)), **(faults or {})}
-        self._processes_max = choose((1, 2, 4))
-        self._calls_max = choose((1, 4, 12))
+        self._settings = settings or {}
+        self.fault_probabilities: dict[str, float] = {"always-silent": self.setting("always-silent", 0, 0, 0, 0.8)}
+        self._processes_max = self.setting("processes", 1, 2, 4)
+        self._calls_max = self.setting("callers", 1, 4, 12)
         self._contended_keys = choose((1, 2, 100))
 
     @abc.abstractmethod
@@ -112,7 +116,7 @@ class Simulation(Scheduler, abc.ABC):
         events = [event for event, choices in (weights | self.set_up()).items() for _ in range(choose(choices))]
         event_probability = choose(self.event_probabilities)
         for _ in range(choose((150, 500, 1_500))):
-            if self.chance(event_probability) or not (self.ready or self.sleeping):
+            if self.chance(event_probability) or self.is_idle():
                 choose(events)()
             self.checked_step()
         self.log("faults end")
@@ -131,10 +135,14 @@ class Simulation(Scheduler, abc.ABC):
         self.audit.check_in_flight()
         self.raise_violation()
 
+    def setting(self, name: str, *choices: Any) -> Any:
+        """Return one of the choices, unless the simulation was created with a value for the name."""
+        return self._settings.get(name, self.random.choice(choices))
+
     def injects(self, fault: str, factor: float = 1) -> bool:
         """Return whether the named fault occurs now."""
         if fault not in self.fault_probabilities:
-            self.fault_probabilities[fault] = self.random.choice(self._fault_levels)
+            self.fault_probabilities[fault] = self.setting(fault, *self._fault_levels)
         return self.has_faults and self.chance(self.fault_probabilities[fault] * factor)
 
     def may_raise(self) -> None:
@@ -151,7 +159,8 @@ class Simulation(Scheduler, abc.ABC):
     def any_process(self) -> Process:
         """Return a process that accepts calls, which may be a new one."""
         running = [process for process in self.processes if not process.is_closing]
-        if not running or (self.has_faults and len(running) < self._processes_max and self.chance(0.3)):
+        may_add = self.has_faults and getcurrent() is self.loop.greenlet  # A thread would pause while it opens one.
+        if not running or (may_add and len(running) < self._processes_max and self.chance(0.3)):
             return self.process_type(self)
         return self.random.choice(running)
 

@@ -35,7 +35,7 @@ def test_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Sim
 
     with pytest.raises(ViolationError, match=rf"^.*({bug.violation})(?s:.*) --seed \d+$"):
         for seed in range(10 * SEEDS):
-            workload(seed, bug.faults).run()
+            workload(seed, bug.settings).run()
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
