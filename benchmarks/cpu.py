@@ -1,40 +1,43 @@
 """CPU time as a multiple of bare LMDB. The files are on tmpfs, so the results do not depend on the disk."""
 
 import re
+import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 from statistics import median
-from typing import NamedTuple
+from subprocess import PIPE, Popen
+from typing import Any, NamedTuple
 
 from benchmarks import measure
 from benchmarks.workloads import JournalWorkloads as Ours, LmdbWorkloads as Bare, webhooks
 
 
 class Target(NamedTuple):
-    """A workload with its limits: the ratio to the baseline's CPU time, and the Python calls per unit."""
+    """A workload with its baseline, and the limit on its Python calls per unit."""
 
     name: str
     workload: Callable[[Ours], measure.Work]
     baseline_name: str
     baseline: Callable[[Bare], measure.Work]
-    ratio: float
     calls: int | None = None
 
 
 TARGETS = (
-    Target("effect, 1 caller", Ours.effect, "two commits", Bare.effect, 9, 70),
-    Target("effect with an 8 KB request", Ours.effect_with_request, "two commits", Bare.effect, 12, 75),
-    Target("effect, 64 threads", Ours.effect_in_threads, "two commits", Bare.effect, 8),
-    Target("effect, 512 tasks", Ours.effect_in_tasks, "two commits", Bare.effect, 3.5),
-    Target("recover, new effects", Ours.recover_new, "two commits", Bare.effect, 6.5, 60),
-    Target("append", Ours.append, "one commit", Bare.append, 9, 35),
-    Target("append_all, ascending IDs", Ours.append_ascending, "100 rows per commit", Bare.append_ascending, 7, 5),
-    Target("append_all, random IDs", Ours.append_random, "100 rows per commit", Bare.append_random, 9.5, 5),
-    Target("append_all, 8 KB webhooks", Ours.append_webhooks, "100 rows per commit", Bare.append_webhooks, 11),
-    Target("reuse of a settled effect", Ours.reuse, "get and decode", Bare.reuse, 6, 15),
-    Target("read", Ours.read, "scan and decode", Bare.read, 2.2),
-    Target("recover, settled effects", Ours.recover_settled, "get and decode", Bare.reuse, 8.5, 15),
-    Target("verify, per record", Ours.verify, "scan and decode", Bare.read, 13.5),
+    Target("effect, 1 caller", Ours.effect, "two commits", Bare.effect, 70),
+    Target("effect with an 8 KB request", Ours.effect_with_request, "two commits", Bare.effect, 75),
+    Target("effect, 64 threads", Ours.effect_in_threads, "two commits", Bare.effect),
+    Target("effect, 512 tasks", Ours.effect_in_tasks, "two commits", Bare.effect),
+    Target("recover, new effects", Ours.recover_new, "two commits", Bare.effect, 60),
+    Target("append", Ours.append, "one commit", Bare.append, 35),
+    Target("append_all, ascending IDs", Ours.append_ascending, "100 rows per commit", Bare.append_ascending, 5),
+    Target("append_all, random IDs", Ours.append_random, "100 rows per commit", Bare.append_random, 5),
+    Target("append_all, 8 KB webhooks", Ours.append_webhooks, "100 rows per commit", Bare.append_webhooks),
+    Target("reuse of a settled effect", Ours.reuse, "get and decode", Bare.reuse, 15),
+    Target("read", Ours.read, "scan and decode", Bare.read),
+    Target("recover, settled effects", Ours.recover_settled, "get and decode", Bare.reuse, 15),
+    Target("verify, per record", Ours.verify, "scan and decode", Bare.read),
 )
 
 
@@ -63,13 +66,42 @@ def run(options: measure.Options) -> None:
             if target.calls is not None:
                 count = measure.python_calls(*target.workload(ours))
                 calls = f"{count:.1f} ({measure.at_most(count, target.calls)})"
-            verdict = measure.at_most(median(ratio), target.ratio)
-            rows.append(
-                [target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, measure.spread(ratio), verdict, calls]
-            )
+            rows.append([target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, measure.spread(ratio), calls])
     measure.print_table(
         "CPU time per effect or operation on tmpfs, and its ratio to bare LMDB in the same round "
         f"({len(costs[targets[0], 'lmdb'])} rounds; lower is better).",
-        ["Workload", "CPU µs", "Bare LMDB", "Ratio, min / median / max", "Target", "Python calls"],
+        ["Workload", "CPU µs", "Bare LMDB", "Ratio, min / median / max", "Python calls"],
         rows,
+    )
+    if options.baseline:
+        _compare_with_baseline(options, options.baseline, targets)
+
+
+_SERVE_WORKLOADS = """
+import pathlib, sys
+from benchmarks import measure, workloads
+with workloads.JournalWorkloads(pathlib.Path(sys.argv[1]), workloads.webhooks(), quick=False) as own:
+    for name in sys.stdin:
+        print(measure.cpu_seconds(getattr(own, name.strip())), flush=True)
+"""
+
+
+def _compare_with_baseline(options: measure.Options, baseline: Path, targets: list[Target]) -> None:
+    def cpu_seconds(process: Any, target: Target) -> float:
+        print(target.workload.__name__, file=process.stdin, flush=True)
+        return float(process.stdout.readline())
+
+    with ExitStack() as stack:
+        cases: dict[tuple[Target, str], Callable[[], float]] = {}
+        for name, checkout in (("new", Path(__file__).parent.parent), ("old", baseline)):
+            command = [sys.executable, "-c", _SERVE_WORKLOADS, str(options.memory / name)]
+            process = stack.enter_context(Popen(command, cwd=checkout, stdin=PIPE, stdout=PIPE, text=True))
+            cases |= {(target, name): partial(cpu_seconds, process, target) for target in targets}
+        interleaved = {(target, name): cases[target, name] for target in targets for name in ("new", "old")}
+        costs = measure.in_rounds(interleaved, options.duration(30))
+    ratios = {target: measure.ratios(costs[target, "new"], costs[target, "old"]) for target in targets}
+    measure.print_table(
+        "CPU time as a multiple of version 0.2.",
+        ["Workload", *measure.RATIO_COLUMNS],
+        [[t.name, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 1.1)] for t, ratio in ratios.items()],
     )

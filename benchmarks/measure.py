@@ -24,7 +24,10 @@ Work = tuple[int, Callable[[], object]]
 
 @dataclass(frozen=True)
 class Options:
-    """The command-line options. `disk` and `memory` are empty directories that are deleted after the suite."""
+    """The command-line options. `disk` and `memory` are empty directories that are deleted after the suite.
+
+    `baseline` is a checkout of version 0.2, against which some targets are defined.
+    """
 
     disk: Path
     memory: Path
@@ -32,6 +35,7 @@ class Options:
     seconds: float | None
     only: str
     webhooks: Path | None
+    baseline: Path | None = None
 
     def duration(self, default: float) -> float:
         """Return the seconds to spend on one table."""
@@ -130,10 +134,11 @@ def at_least(value: float, target: float) -> str:
     return f"≥ {target:g}: {'met' if value >= target else '**missed**'}"
 
 
-def compare(rates: Sequence[float], baseline: Sequence[float], target: float) -> list[str]:
-    """Return four cells: both median rates, their ratio, and whether it reaches the target."""
+def compare(rates: Sequence[float], baseline: Sequence[float], target: float | None = None) -> list[str]:
+    """Return four cells: both median rates, their ratio, and whether it reaches the target if there is one."""
     ratio = ratios(rates, baseline)
-    return [f"{median(rates):,.0f}", f"{median(baseline):,.0f}", spread(ratio, ".2f"), at_least(median(ratio), target)]
+    verdict = "" if target is None else at_least(median(ratio), target)
+    return [f"{median(rates):,.0f}", f"{median(baseline):,.0f}", spread(ratio, ".2f"), verdict]
 
 
 def print_table(caption: str, header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:

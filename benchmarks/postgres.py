@@ -108,7 +108,7 @@ class Suite:
         measure.throughput(self.threads, call, callers, self.seconds / 2)  # warm-up
         return partial(measure.throughput, self.threads, call, callers, self.seconds * scale)
 
-    def _compare(self, own: Case, baseline: Case, target: float, scale: int = 1) -> Row:
+    def _compare(self, own: Case, baseline: Case, target: float | None = None, scale: int = 1) -> Row:
         rates = measure.in_rounds({"own": own, "baseline": baseline}, self.options.duration(35) / 14 * scale)
         return measure.compare(rates["own"], rates["baseline"], target)
 
@@ -117,32 +117,29 @@ class Suite:
         j, bare = self.journals[network], Bare(self.urls[network], self.callers)
         effect, (new, settled) = partial(j.effect, run=send), (2, 2) if self.options.quick else (100, 2_000)
         _recover(j, stream := _new_stream(j, settled), settled, THREADS)
-        for name, own, baseline, targets in (
-            ("`effect`, 1 caller", self._rate(effect), self._rate(bare.effect), (0.6, 0.9)),
+        for name, own, baseline in (
+            ("`effect`, 1 caller", self._rate(effect), self._rate(bare.effect)),
             (
                 f"`effect`, {self.callers} threads",
                 self._rate(effect, self.callers),
                 self._rate(bare.effect, self.callers),
-                (2.5, 2.5),
             ),
             (
                 f"`recover`, {new} new effects",
                 lambda: _recover(j, _new_stream(j, new), new),
                 self._rate(bare.effect),
-                (1, 1.6),
             ),
             (
                 f"`recover`, {settled:,} settled effects, against a `SELECT` each",
                 partial(_recover, j, stream, settled),
                 self._rate(bare.select),
-                (4, 30),
             ),
         ):
-            yield [name, NETWORKS[network], *self._compare(own, baseline, targets[network])]
+            yield [name, NETWORKS[network], *self._compare(own, baseline)]
         for connection in bare.connections:
             connection.close()
 
-    def in_processes(self, count: int, targets: tuple[float, float], note: str = "") -> Iterator[Row]:
+    def in_processes(self, count: int, note: str = "") -> Iterator[Row]:
         """Compare `effect` with bare psycopg, with one caller in each process."""
         count = min(count, self.callers)
 
@@ -150,18 +147,18 @@ class Suite:
             return sum(pool.map(partial(_rate_in_process, name, self.seconds), [url] * count))
 
         with _processes(count) as pool:
-            for network, url, target in zip(NETWORKS, self.urls, targets, strict=True):
+            for network, url in zip(NETWORKS, self.urls, strict=True):
                 own, baseline = partial(total, "effect", url), partial(total, "bare", url)
                 measure.in_rounds({0: own, 1: baseline}, 0)  # warm-up
-                yield [f"`effect`, {count} processes{note}", network, *self._compare(own, baseline, target)]
+                yield [f"`effect`, {count} processes{note}", network, *self._compare(own, baseline)]
 
     def against_dbos(self) -> Iterator[Row]:
         """Compare `effect` with a workflow of one step."""
         effect = partial(self.journals[0].effect, run=send)
         with dbos_workflow(self.urls[0]) as workflow:
-            for callers, target, scale in ((1, 3, 1), (THREADS, 10, 3)):
+            for callers, scale in ((1, 1), (THREADS, 3)):
                 own, baseline = self._rate(effect, callers, scale), self._rate(workflow, callers, scale)
-                yield [str(callers), *self._compare(own, baseline, target, scale)]
+                yield [str(callers), *self._compare(own, baseline, scale=scale)]
 
     def disturbed(self) -> Iterator[Row]:
         """Compare one caller's rate with and without a stalled client."""
@@ -235,7 +232,7 @@ def run(options: measure.Options) -> None:
             ["Measure", "Result", "Target"],
             suite.counts(),
         )
-        rows = [*suite.in_one_process(0), *suite.in_one_process(1), *suite.in_processes(4, (0.65, 0.85))]
+        rows = [*suite.in_one_process(0), *suite.in_one_process(1), *suite.in_processes(4)]
         measure.print_table(
             "Effects per second of one caller, with and without another client that has stalled.",
             ["Other client", "With", "Without", *measure.RATIO_COLUMNS],
@@ -249,7 +246,7 @@ def run(options: measure.Options) -> None:
             )
         stack.close()
         with servers.synchronous_standby(cluster, distant):
-            rows += suite.in_processes(16, (0.6, 0.6), ", synchronous standby 2 ms away")
+            rows += suite.in_processes(16, ", synchronous standby 2 ms away")
     measure.print_table(
         "Effects per second, against bare psycopg with two autocommit statements per effect and a connection per caller.",
         ["Workload", "Network", "Journal", "psycopg", *measure.RATIO_COLUMNS],

@@ -6,8 +6,8 @@ takes jobs from the share of another only when it has none of its own, so a busy
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Container
+from collections import Counter, deque
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 from zlib import crc32
@@ -26,17 +26,36 @@ PAGE_JOBS: Final = 64
 """The jobs that a worker reads for itself at a time from `READY`, or from a backlog that it shares."""
 _PAGES_AHEAD: Final = 4
 """How far a worker reads past the cursor for jobs of its own. This bounds how long a job waits for a busy worker."""
+_STALLED_SECONDS: Final = 0.2
+"""How long a job may be the next one of its worker, at the end of a backlog, before another worker takes it."""
 
 
 class Share(msgspec.Struct, frozen=True):
-    """A worker's rank among the `workers` that have a handler."""
+    """A worker's rank among the `workers` that have a handler. `slots` is the highest concurrency of any of them."""
 
     rank: int = 0
     workers: int = 1
+    slots: int = 1
+
+    def rank_of(self, job: JobRecord) -> int:
+        """Return the rank of the worker to whose share a job belongs."""
+        return crc32(pack_u64(job.operation)) % self.workers
 
     def includes(self, job: JobRecord) -> bool:
         """Return whether a job belongs to this share."""
-        return crc32(pack_u64(job.operation)) % self.workers == self.rank
+        return self.rank_of(job) == self.rank
+
+    def surplus(self, rows: list[Row[JobRecord]]) -> list[Row[JobRecord]]:
+        """Return this worker's part of the others' jobs that they will not claim in their next two rounds, last first."""
+        seen: Counter[int] = Counter()
+        surplus = []
+        for row in rows:
+            rank = self.rank_of(row.record)
+            seen[rank] += 1
+            distance = 1 + crc32(pack_u64(row.record.operation)) // self.workers % (self.workers - 1)
+            if seen[rank] > 2 * self.slots and (rank + distance) % self.workers == self.rank:
+                surplus.append(row)
+        return surplus[::-1]
 
 
 class Lane:
@@ -98,13 +117,16 @@ class Backlog(Lane):
     The handler's cursor follows a page at a time, past the jobs that are known to have a record.
     """
 
-    def __init__(self, handler: HandlerSpec) -> None:
+    def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float]) -> None:
         super().__init__(b"", LaneKind.NEW)
         self.has_more = False
         self._handler = handler
         self._unrecorded: dict[int, None] = {}  # the positions of the operations, in order
         self._cursor = 0
         self._through = 0
+        self._monotonic = monotonic
+        self._is_draining = False  # whether the workers have had more jobs than they can start at once
+        self._oldest = (0, 0.0)  # the position of the oldest job's operation, and since when it has been the oldest
 
     def forget(self) -> None:
         """Drop the cached jobs and the progress of the cursor."""
@@ -143,12 +165,24 @@ class Backlog(Lane):
 
         fresh = [row for row in page.jobs if keys.key_of(row.record) not in taken]
         own = [row for row in fresh if share.includes(row.record)]
+        if fresh and fresh[0].record.operation != self._oldest[0]:
+            self._oldest = fresh[0].record.operation, self._monotonic()
+        self._is_draining |= len(fresh) > share.slots
         if own or not page.is_last:
             self.jobs = deque(own or fresh[:PAGE_JOBS])
-        else:  # The owners of the last jobs are probably working on them, from the front.
-            self.jobs = deque(reversed(fresh))
+        else:
+            self.jobs = deque(self._last_jobs_of_others(fresh, share))
         self.has_more = not page.is_last or len(self.jobs) < len(fresh)
         self.is_contended = share.workers > 1 and (page.is_last or not own)
+
+    def _last_jobs_of_others(self, rows: list[Row[JobRecord]], share: Share) -> list[Row[JobRecord]]:
+        """Choose among the jobs at the end of the backlog. After a drain, their workers are about to claim the first."""
+        if not rows or not self._is_draining:
+            return rows
+        if self._monotonic() < self._oldest[1] + _STALLED_SECONDS:
+            return share.surplus(rows)
+        stalled = share.rank_of(rows[0].record)
+        return [row for row in reversed(rows) if share.rank_of(row.record) == stalled]
 
     def _read(self, reader: Reader, after: int, share: Share, taken: Container[bytes]) -> reading.BacklogPage:
         """Read pages until one has a job of this worker. Return one page with all jobs that need a first record."""

@@ -76,7 +76,6 @@ class Queue:
 
     Attributes:
         worker: The worker's ID, under which jobs can be assigned to it.
-        workers: The live background workers, by ID.
         next_timer_at: The time of the first row of `TIMERS`.
         unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
@@ -85,13 +84,13 @@ class Queue:
 
     def __init__(self, app: AppContext, handlers: Collection[HandlerSpec], worker: int) -> None:
         self.worker = worker
-        self.workers: dict[int, WorkerRow] = {}
         self.next_timer_at = TIME_MAX
         self.unadmitted: dict[str, int] = {}
         self.foreign_lanes: dict[bytes, int] = {}
         self.blocked: dict[str, int] = {}
         self.handlers = {handler.name: handler for handler in handlers}
         self._app = app
+        self._workers: dict[int, WorkerRow] = {}
         self._lanes: dict[str, dict[bytes, Lane]] = {}  # only for the handlers that may have work
         self._paused: set[str] = set()
         self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
@@ -116,11 +115,11 @@ class Queue:
         """Note that this process has appended to a stream."""
         self._submitted.append(stream)
 
-    def survey(self) -> Steps[None]:
-        """Find the handlers that have work, and the next timer. If the log has not grown, this takes one read."""
+    def survey(self) -> Steps[bool]:
+        """Find the handlers that have work, and the next timer. If the log has not grown, return false after one read."""
         head = yield Read(lambda reader: reader.head(), basis=set())
         if head == self._head:
-            return
+            return False
         self._head = head
         try:
             yield Read(self._survey_handlers, basis=set())
@@ -130,6 +129,15 @@ class Queue:
         except BaseException:
             self.invalidate()
             raise
+        return True
+
+    def share_with(self, workers: dict[int, WorkerRow]) -> None:
+        """Note the live background workers, by ID. If they have changed, so have the shares of the cached jobs."""
+        if workers.keys() != self._workers.keys():
+            for lanes in self._lanes.values():
+                for lane in lanes.values():
+                    lane.forget()
+        self._workers = workers
 
     def _survey_handlers(self, reader: Reader) -> None:
         wanted = [keys.ISOLATED]
@@ -157,7 +165,7 @@ class Queue:
             return
         lanes = self._lanes.setdefault(handler.name, {})
         if b"" not in lanes:
-            lanes[b""] = Backlog(handler)
+            lanes[b""] = Backlog(handler, self._app.ctx.monotonic)
         lanes[b""].has_more = True
 
     def _survey_lanes(self, basis: Basis, reader: Reader) -> None:
@@ -189,11 +197,11 @@ class Queue:
         return lanes[prefix]
 
     def _share(self, handler: str, lane: Lane) -> Share:
-        peers = sorted(number for number, worker in self.workers.items() if handler in worker.handlers)
+        peers = sorted(number for number, worker in self._workers.items() if handler in worker.handlers)
         is_assigned = lane.prefix.endswith(store.pack_u64(self.worker))
         if self.worker not in peers or is_assigned:
             return Share()
-        return Share(peers.index(self.worker), len(peers))
+        return Share(peers.index(self.worker), len(peers), max(self._workers[peer].concurrency for peer in peers))
 
     def read_next_timer(self, reader: Reader) -> None:
         """Update `next_timer_at`."""

@@ -343,18 +343,19 @@ def has_backlog(stream_row: Row[Any] | None, cursor_row: Row[Any] | None) -> boo
 def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
     """Return the position of the operation of each handler's oldest unfinished job, if it has one.
 
-    `streams` maps the handlers to their streams. A handler without unfinished jobs costs no read.
+    `streams` maps the handlers to their streams. Handlers with few unfinished jobs share one read.
     """
     positions: dict[str, list[int]] = {name: [] for name in streams}
     for name in with_backlog(reader, streams):
         positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, streams[name], 1), 1)]
     for status in records.UNFINISHED * 2:  # The second pass finds a job whose status changed during the first.
         start = prefix = keys.JOB_STATUSES + keys.name_key(status)
-        while rows := reader.scan(start, store.prefix_end(prefix), 1):
-            key = rows[0].key  # A corrupt job is unfinished too.
-            name = key[len(prefix) + 1 : -8].decode(errors="replace")
-            positions.get(name, []).append(int.from_bytes(key[-8:]))
-            start = max(store.prefix_end(key[:-8] or prefix), key + b"\x00")
+        while rows := reader.scan(start, store.prefix_end(prefix), PAGE_RECORDS):
+            for row in rows:  # A corrupt job is unfinished too.
+                name = row.key[len(prefix) + 1 : -8].decode(errors="replace")
+                positions.get(name, []).append(int.from_bytes(row.key[-8:]))
+            last = rows[-1].key
+            start = max(store.prefix_end(last[:-8] or prefix), last + b"\x00")  # Skip the rest of that handler.
     return {name: min(found) for name, found in positions.items() if found}
 
 

@@ -237,8 +237,7 @@ class Dispatcher:
         has_progressed = self._run_services(shift)
         with self._reporting():
             has_progressed |= self._commit_and_claim(shift, 0 if self._is_stopping else self._slots.free())
-        self._slots.start_isolated()
-        self._slots.run_inline()
+        self._slots.start()
         return has_progressed
 
     def _run_services(self, shift: _Shift) -> bool:

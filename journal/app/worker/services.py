@@ -122,7 +122,8 @@ class Services:
         now = self._ctx.monotonic()
         if self._queue.is_stale or now >= self._surveyed_at + POLL_SECONDS:
             self._surveyed_at = now
-            self._session.run(self._queue.survey())
+            if self._session.run(self._queue.survey()):
+                self.list_workers()  # A new worker would otherwise compete for the jobs that this one has cached.
         return False
 
     def admit(self) -> bool:
@@ -246,7 +247,7 @@ class Services:
             self._listed, self._liveness_at = listed, now
             statuses = {number: self._ctx.store.owner_status(row.owner) for number, row in listed.items()}
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
-            self._queue.workers = {**live, self._queue.worker: own}
+            self._queue.share_with({**live, self._queue.worker: own})
             rows += [
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status
             ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -59,7 +60,7 @@ class Slots:
     Attributes:
         loop: The application's event loop for async work, or `None`.
         on_end: Called in a task's thread when it has ended.
-        is_inline: Whether plain work runs in the dispatcher's thread, when it calls `run_inline`.
+        is_inline: Whether plain work runs in the dispatcher's thread, when it calls `start`.
     """
 
     concurrency: int
@@ -68,7 +69,9 @@ class Slots:
     is_inline: bool = False
     tasks: list[Task] = field(default_factory=list)
     _ended: deque[Ended] = field(default_factory=deque)
-    _inline: list[Task] = field(default_factory=list)
+    _unstarted: list[Task] = field(default_factory=list)
+    _without_thread: deque[Task] = field(default_factory=deque)
+    _thread_request: threading.Lock = field(default_factory=threading.Lock)  # held while a thread is on its way
     _isolated: Task | None = None
 
     def free(self) -> int:
@@ -88,37 +91,67 @@ class Slots:
         return any(task.runner and task.runner.execution.job.deaths >= DEATHS_OF_SUSPECT for task in tasks)
 
     def add(self, task: Task) -> None:
-        """Start a task. A job that has to run alone is started by `start_isolated`."""
+        """Give a task a slot. It runs after the next call of `start`."""
         self.tasks.append(task)
         task.session.executing.add(task.position)
         if task.runner is not None and task.runner.execution.job.is_isolated:
             self._isolated = task
         else:
-            self._start(task)
+            self._unstarted.append(task)
 
-    def start_isolated(self) -> None:
-        """Start the job that has to run alone, if there is one and the other tasks have ended."""
-        task = self._isolated
-        if task is not None and not task.started_at and all(other is task or other.is_overdue for other in self.tasks):
-            self._start(task)
+    def start(self) -> None:
+        """Start the new tasks. A job that has to run alone waits until the others have ended."""
+        tasks, self._unstarted = self._unstarted, []
+        isolated = self._isolated
+        if isolated and not isolated.started_at and all(task is isolated or task.is_overdue for task in self.tasks):
+            tasks.append(isolated)
+        for task in tasks:
+            task.started_at = task.session.ctx.monotonic()
+        if coroutines := [task for task in tasks if task.is_async]:
+            self._start_on_loop(coroutines)
+        self._without_thread.extend([task for task in tasks if not task.is_async])
+        if self.is_inline:
+            self._run_waiting_tasks()
+        elif len(coroutines) < len(tasks):
+            self._request_thread(tasks[0].session)
 
-    def _start(self, task: Task) -> None:
-        task.started_at = task.session.ctx.monotonic()
+    def _start_on_loop(self, tasks: list[Task]) -> None:
+        def create_tasks() -> None:
+            for task in tasks:
+                task.future = loop.create_task(self._run_async(task))
+
         try:
-            if task.is_async:
-                loop = self.loop or task.session.background_loop()
-                task.future = asyncio.run_coroutine_threadsafe(self._run_async(task), loop)
-            elif self.is_inline:
-                self._inline.append(task)
-            else:
-                task.session.handle.pool.start(ThreadCall(lambda: self._run(task), lambda: None))
-        except Exception as error:  # noqa: BLE001 - such as too many threads; the claim is released later
-            self._ended.append(Ended(task, None, error))
+            loop = self.loop or tasks[0].session.background_loop()
+            loop.call_soon_threadsafe(create_tasks)
+        except RuntimeError as error:  # The loop is closed. The claims are released later.
+            self._ended.extend([Ended(task, None, error) for task in tasks])
 
-    def run_inline(self) -> None:
-        """Run the plain work that was started with `is_inline`."""
-        while self._inline:
-            contextvars.copy_context().run(self._run, self._inline.pop())
+    # Waking a thread costs more than a short job. So a thread runs one task after another, while one more is always on
+    # its way in case the current task blocks.
+
+    def _request_thread(self, session: Session) -> None:
+        if not self._thread_request.acquire(blocking=False):
+            return
+        try:
+            session.handle.pool.start(ThreadCall(self._serve, lambda: None))
+        except RuntimeError as error:  # There are too many threads. The claims are released later.
+            self._thread_request.release()
+            self._ended.extend([Ended(task, None, error) for task in self._waiting_tasks()])
+
+    def _serve(self) -> None:
+        self._thread_request.release()
+        self._run_waiting_tasks()
+
+    def _run_waiting_tasks(self) -> None:
+        for task in self._waiting_tasks():
+            if self._without_thread and not self.is_inline:
+                self._request_thread(task.session)
+            contextvars.copy_context().run(self._run, task)
+
+    def _waiting_tasks(self) -> Iterator[Task]:
+        with contextlib.suppress(IndexError):
+            while True:
+                yield self._without_thread.popleft()
 
     def _run(self, task: Task) -> None:
         with self._reporting(task):

@@ -1,0 +1,166 @@
+"""The commits, round trips and lost claims of jobs on PostgreSQL. These counts do not depend on the machine's speed."""
+
+import asyncio
+import contextlib
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+from unittest import mock
+
+from journal import App
+from journal._runtime import handle
+from journal._store import Conflict, Pending
+from journal.app.worker import dispatcher
+from journal.testing import ManualClock
+
+JOBS = 200
+NewUrl = Callable[[], str]
+"""Returns the URL of a new journal."""
+
+
+class Count(NamedTuple):
+    """A measured number and its upper limit."""
+
+    name: str
+    value: float
+    target: float
+
+
+@contextlib.contextmanager
+def _polls_held_still() -> Iterator[None]:
+    frozen = SimpleNamespace(**vars(time) | {"monotonic": lambda: 1.0})
+    with mock.patch.object(dispatcher, "time", frozen), mock.patch.object(handle, "time", frozen):
+        yield
+
+
+def _statements(work: Callable[[], object]) -> Counter[str]:
+    """Count the commits and the other statements of this thread."""
+    counts: Counter[str] = Counter()
+    client, session = handle.import_postgres("client"), handle.import_postgres("session")
+    execute, thread = client.Client.execute, threading.get_ident()
+
+    def count(self: Any, sql: str, *arguments: Any) -> Any:
+        if threading.get_ident() == thread:
+            counts["commits" if sql is session.COMMIT else "reads"] += 1
+        return execute(self, sql, *arguments)
+
+    with mock.patch.object(client.Client, "execute", count):
+        work()
+    return counts
+
+
+def _drain(url: str, kind: str, calls: int) -> Counter[str]:
+    with contextlib.closing(App(url, concurrency=1)) as app:
+        functions = [getattr(app, kind)(name=str(number))(lambda: None) for number in range(calls)]
+        work: Any = app.handler(name="work")(lambda _: [function() for function in functions])
+        work.submit_all((str(number), number) for number in range(JOBS))
+        return _statements(app.recover)
+
+
+def per_job(new_url: NewUrl) -> Iterator[Count]:
+    """Drain a backlog with one slot."""
+    with _polls_held_still():
+        for kind, calls in (("effect", 0), ("effect", 3), ("step", 3)):
+            counts = _drain(new_url(), kind, calls)
+            if kind == "effect":
+                yield Count(f"Commits per job with {calls} effects", counts["commits"] / JOBS, 2 * calls + 1.1)
+            yield Count(f"Other round trips per job with {calls} {kind}s", counts["reads"] / JOBS, 0.5)
+
+
+def resume(new_url: NewUrl) -> Iterator[Count]:
+    """Resume a job that has a long history."""
+    clock = ManualClock()
+    with _polls_held_still(), contextlib.closing(App(new_url(), concurrency=1, clock=clock)) as app:
+        send = app.effect(name="send", key=lambda number: number)(lambda number: number)
+
+        @app.handler
+        def campaign(count: int) -> None:
+            for number in range(count):
+                send(number)
+            app.sleep("later", 60)
+
+        campaign.submit(200, id="1")
+        app.recover()
+        clock.advance(60)
+        yield Count("Round trips to resume a job with 200 effects", _statements(app.recover).total(), 60)
+
+
+def _with_handlers(url: str, count: int) -> tuple[int, int]:
+    clock = ManualClock()
+    with _polls_held_still(), contextlib.closing(App(url, concurrency=1, clock=clock)) as app:
+        handlers: list[Any] = [
+            app.handler(name=str(number))(lambda seconds: app.sleep("nap", seconds)) for number in range(count)
+        ]
+        for handler in handlers:
+            handler.submit(86_400, id="sleeping")
+        app.recover()
+        idle = _statements(app.recover).total()
+        handlers[-1].submit(0, id="new")
+        return idle, _statements(app.recover).total()
+
+
+def handlers(new_url: NewUrl) -> Iterator[Count]:
+    """Compare an app with 200 handlers, each of which has a sleeping job, with one that has a single handler."""
+    few, many = _with_handlers(new_url(), 1), _with_handlers(new_url(), 200)
+    for name, one, all_of_them in zip(("of an idle pass", "for one job"), few, many, strict=True):
+        yield Count(f"Round trips {name} with 200 handlers, against {one} with one", all_of_them / one, 1.3)
+
+
+def lost_claims(new_url: NewUrl, jobs: int = 3_000) -> Iterator[Count]:
+    """Drain a backlog with four workers, each on its own connections."""
+    url = new_url()
+    done: list[int] = []
+    lost: list[Pending] = []
+
+    def watch(app: App) -> None:
+        store = app.journal._store  # noqa: SLF001 - conflicts are not visible in the API
+        commit = store.commit
+
+        def count(take: Callable[[], Any], deadline: float) -> None:
+            batch: list[Pending] = []
+
+            def take_and_keep() -> list[Pending]:
+                batch.extend(take())
+                return batch
+
+            commit(take_and_keep, deadline)
+            lost.extend(pending for pending in batch if isinstance(pending.result, Conflict))
+
+        vars(store)["commit"] = count
+
+    with contextlib.ExitStack() as stack:
+        apps = [stack.enter_context(contextlib.closing(App(url))) for _ in range(4)]
+        for app in apps:
+            app.handler(name="work")(lambda number: done.append(number))  # noqa: PLW0108 - a Python function
+            watch(app)
+        apps[0].journal.append_all("work", [(str(number), number) for number in range(jobs)])
+        for app in apps:
+            stack.enter_context(app.worker())
+        while len(done) < jobs:
+            time.sleep(0.01)
+    yield Count("Lost claims per 100 jobs, with 4 workers", 100 * len(lost) / jobs, 1)
+
+
+def threads(new_url: NewUrl) -> Iterator[Count]:
+    """Gather 1,000 async steps."""
+    before = threading.active_count()
+    with contextlib.closing(App(new_url())) as app:
+
+        @app.step(key=lambda number: number)
+        async def count_threads(number: int) -> int:  # noqa: ARG001 - used by the key
+            await asyncio.sleep(0.2)
+            return threading.active_count()
+
+        @app.handler
+        async def work(count: int) -> int:
+            return max(await asyncio.gather(*map(count_threads, range(count))))
+
+        job = work.submit(1_000, id="1")
+        app.recover()
+        yield Count("Threads for 1,000 gathered async steps", job.result() - before + 1, 19)
+
+
+MEASURES = (per_job, resume, handlers, lost_claims, threads)
