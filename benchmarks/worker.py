@@ -115,10 +115,10 @@ class PgQueuer(_AsyncSystem):
 
         manager = pgqueuer.QueueManager(self._queries)
 
-        @manager.entrypoint("work")
         async def work(_job: Any) -> None:
             self._finish()
 
+        manager.entrypoint("work")(work)
         task = asyncio.create_task(manager.run())
         yield
         manager.shutdown.set()
@@ -135,11 +135,10 @@ class Procrastinate(_AsyncSystem):
         self._app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=location))
         self._concurrency = concurrency
 
-        @self._app.task(name="work")
         async def work(order: int) -> None:  # noqa: ARG001 - passed by name
             finish()
 
-        self._work: Any = work
+        self._work = self._app.task(name="work")(work)
         self._wait(self._stack.enter_async_context(self._app.open_async()))
 
     def submit(self, count: int) -> None:

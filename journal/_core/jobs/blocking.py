@@ -35,13 +35,15 @@ def block(execution: Execution, turn: Turn, wait: Wait) -> Steps[None]:
 def block_delayed(execution: Execution, turn: Turn, policy: Policy, permit: Permit, delayed: Delayed) -> Steps[None]:
     """Act like `block` for a call that a limit or a pause has delayed."""
     permit.was_delayed = True
+    if delayed.is_reserved and (delayed.retry_at or math.inf) <= execution.ctx.now():
+        return  # While the commit waited, calls with later times used the room. There is room again by now.
     if delayed.count is None:
         wait = Wait(reason="paused", name=policy.name, topics=(Topic.RESUMPTION + policy.name.encode(),))
     else:
         topic = Topic.LIMIT + delayed.count
         name = delayed.limit_name() or policy.name
         wait = Wait(reason="limit", name=name, topics=(topic,), needs=permit.counts(), limited_since=permit.since)
-    return block(execution, turn, wait)
+    yield from block(execution, turn, wait)
 
 
 def _should_suspend(execution: Execution, turn: Turn) -> bool:

@@ -159,7 +159,11 @@ class StoredCall(AppCall):
         """Allow only the one attempt that an operator requested, and only while that request is the last event."""
         if getattr(write.records[-1], "previous", 0) == self._resend_after:
             yield from self.permit.release()
-            return (yield from self._recorder.record_all([], write, self.permit.taker(checks_pause=True)))
+            return (
+                yield from self._recorder.record_all(
+                    [], write, self.permit.taker(write.records[-1].at, checks_pause=True)
+                )
+            )
         yield from self.keep_finding(write)
         raise Suspended
 

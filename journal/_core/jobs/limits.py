@@ -71,10 +71,10 @@ class Count:
         self._starts = list(record.starts)
 
     def room(self, job: bytes = b"") -> float:
-        """Return how many more calls can start now. The reservation of `job` counts as free."""
+        """Return how many more calls can start now. Reservations do not count against a `job` that has one."""
         if self.held_until:
             return 0
-        reserved = len(self.reservations) - (job in self.reservations)
+        reserved = 0 if job in self.reservations else len(self.reservations)
         return min(self._free_slots(), self._free_starts()) - reserved
 
     def _free_slots(self) -> float:
@@ -115,11 +115,9 @@ class Count:
         for at, number in sorted([*self._starts, (self._now, 1)]):
             earlier = intervals.get(at // width, (0, 0))[1]
             intervals[at // width] = (at, earlier + number)
-        # Starts are kept slightly longer than the period, for a commit that read its clock before this one did.
-        oldest = self._now - period - period // 8
-        self._starts, total = [], 0
+        self._starts, total = [], 0  # Older starts are kept too, for a commit that read its clock before this one did.
         for at, number in reversed(intervals.values()):
-            if total >= rate or at < oldest:
+            if total >= rate or len(self._starts) > _STARTS_MAX + 1:
                 break
             self._starts.insert(0, (at, number))
             total += number

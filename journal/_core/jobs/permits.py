@@ -21,12 +21,19 @@ _FUNCTION_COUNTS: Final = LIMITS + keys.count_key("")
 
 
 class Delayed(Suspended):
-    """Raised instead of starting a call. `count` is the count that it has to wait for, or `None` if it is paused."""
+    """Raised instead of starting a call.
 
-    def __init__(self, count: bytes | None, retry_at: int | None = None) -> None:
+    Attributes:
+        count: The count that the call has to wait for, or `None` if it is paused.
+        retry_at: When the count may have room.
+        is_reserved: Whether the job was woken to use the count.
+    """
+
+    def __init__(self, count: bytes | None, retry_at: int | None = None, *, is_reserved: bool = False) -> None:
         super().__init__()
         self.count = count
         self.retry_at = retry_at
+        self.is_reserved = is_reserved
 
     def limit_name(self) -> str:
         """Return the name of the limit, or an empty string if the function itself is paused or held."""
@@ -69,9 +76,12 @@ class Permit:
             return None
         return {keys.pause_key("effect", self._policy.name): 0, LIMITS + self.counts()[0]: 0}
 
-    def taker(self, *, checks_pause: bool) -> Callable[[Reader], Write]:
-        """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards."""
-        app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+    def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
+        """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards.
+
+        `now` is the recorded time of the call's start.
+        """
+        app, wanted = self._app, self.counts()
         self.since = self.since or now
         rank = keys.limit_rank(0, self.since, self._job or b"\xff")
         number = next(app.permits)
@@ -81,7 +91,7 @@ class Permit:
                 raise Delayed(None)
             counts = Counts(reader, now, app.limits)
             if blocker := counts.find_blocker(wanted, self._job, rank):
-                raise Delayed(blocker.key, blocker.retry_at())
+                raise Delayed(blocker.key, blocker.retry_at(), is_reserved=self._job in blocker.reservations)
             for count in counts.load(wanted):
                 count.take(self._job, app.ctx.store.owner, number)
                 if count.bounds.concurrency:
@@ -93,7 +103,7 @@ class Permit:
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
         if self._policy.limits or (yield from self._may_be_held()):
-            take = self.taker(checks_pause=False)
+            take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
 
     def _may_be_held(self) -> Steps[bool]:

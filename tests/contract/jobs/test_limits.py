@@ -69,6 +69,25 @@ def test_delayed_call_has_no_intent_and_jobs_are_woken_only_when_they_can_run(si
     assert list(executions.values()) == [1, 2, 2, 2, 2, 2]
 
 
+def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site) -> None:
+    def clock() -> int:
+        return site.clock() - (lags.pop() if lags else 0)
+
+    lags: list[int] = []
+    app = site.deploy(clock=clock)
+    send = site.effect("send", limit=app.limit("provider", rate=(1, 10)))
+
+    @app.handler
+    def work(order: int) -> None:
+        if seconds(site) and len(site.done) == 1:
+            lags.append(10**9)  # The intent gets a time from before the job was woken.
+        send()
+
+    work.submit_all([("1", 1), ("2", 2)])
+    site.run()
+    assert (site.done, len(site.logger.named("job_started"))) == (["send"] * 2, 3)
+
+
 def test_new_calls_do_not_overtake_waiting_ones(site: Site, app: App) -> None:
     send = app.effect(name="send", limit=app.limit("provider", rate=(1, 10)))(lambda order: site.done.append(order))
     work = app.handler(name="work")(lambda order: send(order))
