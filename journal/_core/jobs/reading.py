@@ -350,7 +350,9 @@ def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
         positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, streams[name], 1), 1)]
     for status in records.UNFINISHED * 2:  # The second pass finds a job whose status changed during the first.
         start = prefix = keys.JOB_STATUSES + keys.name_key(status)
-        while rows := reader.scan(start, store.prefix_end(prefix), PAGE_RECORDS):
+        limit = 1
+        while rows := reader.scan(start, store.prefix_end(prefix), limit):
+            limit = min(16 * limit, PAGE_RECORDS)
             for row in rows:  # A corrupt job is unfinished too.
                 name = row.key[len(prefix) + 1 : -8].decode(errors="replace")
                 positions.get(name, []).append(int.from_bytes(row.key[-8:]))

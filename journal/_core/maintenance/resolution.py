@@ -12,12 +12,24 @@ from journal._codec.keys import encode_key
 from journal._codec.payloads import ValueRejectedError
 from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
 from journal._core.effects.protocol import has_succeeded, running_owner
-from journal._core.effects.reading import read_late_events
+from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes import waking_jobs
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._limits import PROOF_BYTES_MAX
-from journal._records import ACCEPTED, CLEARED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, EffectEntry, Phase, PrunedRecord
+from journal._records import (
+    ACCEPTED,
+    CLEARED,
+    FAILED,
+    INTENT,
+    RELEASED,
+    UNCERTAIN,
+    VIA_RESOLVE,
+    VIA_RUN,
+    EffectEntry,
+    Phase,
+    PrunedRecord,
+)
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
 from journal.errors import (
     EffectConflictError,
@@ -54,7 +66,7 @@ def resolve(
             raise EffectConflictError(key, "it is accepted and cannot be resolved; clear it to run it again", record)
         if phase is FAILED:
             yield from _reject_in_flight(ctx, key, state)
-            yield from _reject_silent_owner(ctx, key, state)
+            yield from _reject_unended_attempt(ctx, key, state)
         entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
         decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
         if phase is FAILED:
@@ -72,14 +84,26 @@ def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, 
     return decision.decide(reader, cache)
 
 
-def _reject_silent_owner(ctx: Context, key: Any, state: Row) -> Steps[None]:
-    """Raise `EffectInFlightError` if a process without heartbeats may still send the effect's request."""
-    entry: EffectEntry = state.record
-    if entry.phase is not INTENT or 0 < entry.not_after <= ctx.now():
+def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
+    """Raise `EffectInFlightError` if the last attempt may still send its request, even if the effect is uncertain."""
+    intent = yield Read(partial(_unreported_intent, state=state))
+    if intent is None or 0 < intent.record.not_after <= ctx.now():
         return
-    owner = yield Read(lambda _: ctx.store.owner_status(entry.owner))
+    owner = yield Read(lambda _: ctx.store.owner_status(intent.record.owner))
     if owner is not None and owner.is_silent:
-        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host, f"{entry.owner:016x}")
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host, f"{intent.record.owner:016x}")
+    if owner := (yield from running_owner(ctx, intent)):
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)
+
+
+def _unreported_intent(reader: Reader, state: Row) -> Row[EffectEntry] | None:
+    """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
+    events = read_events(reader, state)
+    last = next(row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    late = [(row.record.owner, row.record.attempts) for row in read_late_events(reader, state.record.key)]
+    if last.record.phase is not INTENT or (last.record.owner, last.record.attempts) in late:
+        return None
+    return last
 
 
 def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:

@@ -109,7 +109,7 @@ def test_silent_owner_that_returns_keeps_its_effect(deploy: Deploy, monkeypatch:
 def test_success_after_an_operator_declared_it_not_performed_parks_the_job(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(resolution, "_reject_in_flight", lambda *_: ())  # as for a silent owner
+    monkeypatch.setattr(resolution, "running_owner", lambda *_: ())  # as for a silent owner after its `run_timeout`
     job = service.job(service.effect(send := Stub(lambda _: service.resolve(CHARGE, NotPerformed()))))
     service.recover(0, DAY)
     assert (status(job), send.count) == (("parked", "uncertain"), 1)

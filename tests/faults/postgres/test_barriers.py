@@ -16,6 +16,7 @@ import pytest
 
 from journal import (
     Accepted,
+    App,
     Journal,
     JournalUnavailableError,
     SequenceConflictError,
@@ -204,6 +205,35 @@ def test_write_conflicts_if_a_crash_removed_its_basis(
     assert isinstance(unaffected.result, Receipt)
     assert unaffected.result.position == 2 + replacements
     assert (j.cursors(), j.restored(), list(j.verify())) == ([], None, [])
+
+
+@pytest.mark.parametrize("options", [{}, {"ordered_by": str}], ids=["claim", "intake"])
+@pytest.mark.parametrize("replacement", [None, "lost", "other"])
+def test_crash_between_the_read_and_the_claim_of_a_worker_runs_no_lost_job(
+    cluster: Cluster, unflushed_url: str, open_journal: Open, options: Any, replacement: str | None
+) -> None:
+    """A worker reads an operation that a crash then removes. Another may take its position, even with the same ID."""
+    done: list[str] = []
+    other = open_journal()
+
+    def crash_before_the_claim(order: str) -> dict[str, str]:
+        if order == "lost":
+            crash.close()
+            if replacement:
+                other.append("work", "replacement", op_id=replacement)
+        return {}
+
+    with contextlib.closing(App(cluster.url, concurrency=1)) as app, contextlib.ExitStack() as crash:
+        app.handler(name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
+        app.recover()
+        with open_journal(unflushed_url) as writer:
+            crash.enter_context(crash_afterwards(cluster))
+            with pytest.raises(JournalUnavailableError, match="assertion failed"):
+                writer.append("work", "lost", op_id="lost")
+            app.recover()
+
+        assert done == ([] if replacement is None else ["replacement"])
+        assert (app.journal.restored(), list(app.journal.verify())) == (None, [])
 
 
 def test_owner_is_still_known_after_a_crash_just_after_open(cluster: Cluster, open_journal: Open) -> None:

@@ -1,0 +1,308 @@
+"""Restores, silent workers, unreachable servers and jobs that kill their processes."""
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from journal import (
+    App,
+    EffectConflictError,
+    EffectInFlightError,
+    JournalBusyError,
+    NotPerformed,
+    Retry,
+    Uncertain,
+)
+from journal._store import OwnerStatus
+from tests.support.apps import Crash
+from tests.support.postgres import free_port
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import RecordingLogger, Stub
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
+
+CHARGE = ("fulfil", 1, "a", "charge")
+
+
+def restore(site: Site, backup: Path) -> None:
+    """Continue on a backup, which has the same state as a standby after an asynchronous failover."""
+    site.app.close()
+    site.app._location = site.location = backup
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("idempotent", [False, True])
+def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
+    site: Site, app: App, tmp_path: Path, idempotent: bool
+) -> None:
+    reserve = site.effect("reserve", idempotent=True)
+    charge = app.effect(name="charge", idempotent=idempotent)(lambda order: site.done.append(order))
+    charge.reconcile(lambda order: "found" if order in site.done else None)
+    child = app.handler(name="child")(lambda order: charge(order))
+    job = app.handler(name="fulfil")(lambda _: [reserve(), charge(1), child.submit(2, id="c").id]).submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+    site.run()
+
+    restore(site, tmp_path / "backup")
+    site.run()
+    assert status(job) == ("waiting", "restored")
+    app.journal.confirm_restored()
+    site.run()
+    assert site.done == ["reserve", 1, 2, "reserve"]
+    assert child.job("c").result(0) == "found"
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("answer", [None, NotPerformed()])
+@pytest.mark.parametrize("before", ["nothing", "failure", "open"])
+def test_negative_answer_counts_from_the_grace_period_after_the_restore(
+    site: Site, app: App, tmp_path: Path, answer: Any, before: str
+) -> None:
+    send = Stub(*{"nothing": [], "failure": [NotPerformed()], "open": [TimeoutError()]}[before], "sent")
+    find = Stub(answer)
+    charge = app.effect(name="charge", grace=60)(lambda: send())
+    charge.reconcile(lambda: find())
+    fulfil = app.handler(name="fulfil")(lambda _: charge())
+    job = fulfil.submit(1, id="a")
+    if before != "nothing":
+        site.recover()
+    site.clock.advance(1_000)
+    app.journal.backup(tmp_path / "backup")
+    runs = send.count
+
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    site.recover(after=59)
+    assert (status(job), send.count, find.count) == (("waiting", "grace"), runs, 1)
+    site.recover(after=1)
+    assert status(job) == (("parked", "uncertain") if (before, answer) == ("open", None) else COMPLETED)
+
+    lookups = find.count
+    later = fulfil.submit(1, id="later")
+    site.recover()
+    assert (status(later), find.count) == (COMPLETED, lookups)
+
+
+@pytest.mark.lmdb
+def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, app: App, tmp_path: Path) -> None:
+    charge = site.effect("charge", retry=Retry(attempts=2), on_exhausted="raise")
+    charge.reconcile(lambda: 1 / 0)
+    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    site.run()
+    assert (status(job), site.done) == (("parked", "retries-exhausted"), [])
+
+
+@contextlib.contextmanager
+def cut_off(cluster: Site, lookup: Any = None, **options: Any) -> Iterator[Any]:
+    """Within the block, a worker is silent in the middle of an effect, and `cluster.app` is another. It then succeeds."""
+    provider = BlockingStub("first")
+    send = Stub(provider, "second")
+
+    def release() -> Any:
+        app = cluster.start()
+        charge = app.effect(name="charge", grace=0, **options)(lambda: send())
+        if lookup is not None:
+            charge.reconcile(lambda: lookup())
+        return app.handler(name="fulfil")(lambda _: [charge(), app.sleep("later", 3600)][0])
+
+    release().submit(1, id="a")
+    silent = BackgroundCall(cluster.app.recover)
+    provider.wait_until_entered()
+    owner = cluster.app.journal._store.owner
+    job = release().job("a")
+    store = cluster.app.journal._store
+    real_status = store.owner_status
+    store.owner_status = lambda other: OwnerStatus(1, True, "far") if other == owner else real_status(other)
+    try:
+        yield job
+    finally:
+        del store.owner_status
+        provider.open()
+        cluster.app, new = cluster.apps[-2], cluster.app
+        cluster.admin.pause("handler", "fulfil", **BY)  # Leave the job to the other worker.
+        silent.result()
+        cluster.app = new
+        cluster.admin.resume("handler", "fulfil", **BY)
+
+
+def test_late_success_settles_an_uncertain_effect_and_wakes_its_job(cluster: Site) -> None:
+    with cut_off(cluster) as job:
+        cluster.recover()
+        assert status(job) == ("parked", "uncertain")
+    cluster.run()
+    assert (job.result(0), cluster.admin.status().needs_operator) == ("first", False)
+
+
+def test_job_that_went_on_keeps_the_outcome_that_it_saw(cluster: Site) -> None:
+    with cut_off(cluster, on_uncertain="continue") as job:
+        cluster.recover()
+    cluster.run()
+    assert (job.result(0), cluster.app.journal.record(CHARGE).proof) == (None, "first")
+
+
+def test_late_success_does_not_override_an_operator(cluster: Site) -> None:
+    with cut_off(cluster) as job:
+        cluster.recover()
+        cluster.admin.resolve(CHARGE, Uncertain(), **BY)
+    cluster.run()
+    assert status(job) == ("parked", "uncertain")
+    with pytest.raises(EffectConflictError, match="an attempt succeeded"):
+        position = cluster.app.journal.record(CHARGE).position
+        cluster.app.journal.resolve(CHARGE, NotPerformed(), expected_position=position, reason="a guess")
+
+
+def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> None:
+    with cut_off(cluster, Stub(NotPerformed()), run_timeout=10) as job:
+        cluster.admin.pause("effect", "charge", **BY)
+        cluster.recover(after=11)
+        assert cluster.app.journal.record(CHARGE).phase == "failed"
+    cluster.admin.resume("effect", "charge", **BY)
+    cluster.run()
+    assert job.result(0) == "first"
+
+
+@pytest.mark.parametrize("idempotent,duplicates", [(False, 1), (True, 0)])
+def test_late_success_of_an_effect_that_ran_again_is_a_known_duplicate(
+    cluster: Site, idempotent: bool, duplicates: int
+) -> None:
+    with cut_off(cluster, Stub(NotPerformed()), run_timeout=10, idempotent=idempotent) as job:
+        cluster.recover(after=11)
+    cluster.run()
+    current = cluster.admin.status()
+    assert (job.result(0), current.duplicates, current.needs_operator) == ("second", duplicates, bool(duplicates))
+
+
+@pytest.mark.parametrize("run_timeout", [None, 10])
+def test_attempt_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site, run_timeout: Any) -> None:
+    with cut_off(cluster, run_timeout=run_timeout):
+        with pytest.raises(EffectInFlightError, match="journal owners retire"):
+            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+        if run_timeout:
+            cluster.clock.advance(run_timeout)
+            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+
+
+def test_uncertain_effect_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site) -> None:
+    with cut_off(cluster):
+        cluster.recover()
+        with pytest.raises(EffectInFlightError, match="journal owners retire"):
+            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+        reconnected = mock.patch.object(cluster.app.journal._store, "owner_status", Stub(OwnerStatus(1)))
+        with reconnected, pytest.raises(EffectInFlightError, match="is in flight"):
+            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+
+
+def test_only_the_jobs_of_the_dead_worker_are_taken_over(cluster: Site) -> None:
+    body = BlockingStub()
+    with contextlib.ExitStack() as stack:
+        for name in ("dead", "alive"):
+            app = cluster.start()
+            job = app.handler(name="work")(lambda _: body()).submit(1, id=name)
+            stack.enter_context(app.worker())
+            wait_until(lambda: job.info().status == "running")
+        stack.callback(body.open)
+        work = cluster.start().handler(name="work")(lambda _: "taken over")
+        cluster.app.journal._store.retire_owner(cluster.apps[1].journal._store.owner)
+        cluster.recover()
+        assert (work.job("dead").result(0), status(work.job("alive"))) == ("taken over", ("running", None))
+
+
+def test_worker_waits_for_a_server_that_cannot_be_reached(postgres_url: str) -> None:
+    logger = RecordingLogger()
+    app = App(f"postgresql://postgres@127.0.0.1:{free_port()}/shop", logger=logger, wait_timeout=0)
+    work = app.handler(name="work")(lambda _: "done")
+
+    async def serve() -> Any:
+        async with app.lifespan():
+            assert logger.named("worker_failed")
+            app._location = postgres_url
+            return await (await work.submit_async(1, id="a")).result_async(TIMEOUT_SECONDS)
+
+    with contextlib.closing(app):
+        assert asyncio.run(serve()) == "done"
+
+
+def test_worker_fails_at_once_with_a_wrong_password(postgres_server: str) -> None:
+    app = App(postgres_server.replace("postgres@", "nobody:wrong@"))
+    with pytest.raises(PermissionError), app.worker():
+        pass
+
+
+def kill(site: Site, times: int) -> None:
+    """Let the jobs that are due die, with all of them in progress."""
+    for _ in range(times):
+        with pytest.raises(Crash):
+            site.recover()
+
+
+def test_suspects_run_one_at_a_time_beside_other_jobs(site: Site) -> None:
+    app = site.deploy(concurrency=3)
+    together, suspect = threading.Barrier(2), BlockingStub()
+    is_healthy = threading.Event()
+
+    @app.handler
+    def work(name: str) -> None:
+        if not is_healthy.is_set():
+            together.wait(TIMEOUT_SECONDS)
+            raise Crash
+        if name != "new":
+            suspect()
+
+    jobs = work.submit_all([("a", "a"), ("b", "b")])
+    while min(len(site.logger.named("job_started")), 4) < 4:
+        kill(site, 1)
+    is_healthy.set()
+    with app.worker():
+        try:
+            suspect.wait_until_entered()
+            work.submit("new", id="new").result(TIMEOUT_SECONDS)
+            assert sorted(job.info().status for job in jobs) == ["pending", "running"]
+        finally:
+            suspect.open()
+        for job in jobs:
+            job.result(TIMEOUT_SECONDS)
+
+
+def test_job_that_runs_alone_does_not_stop_other_workers(site: Site, app: App) -> None:
+    alone = BlockingStub()
+    body = Stub(*[Crash()] * 6, alone)
+    work = app.handler(name="work")(lambda name: None if name == "new" else body())
+    jobs = work.submit_all([("a", "a"), ("b", "b")])
+    kill(site, 6)
+    with app.worker(concurrency=4), app.worker(concurrency=4):
+        try:
+            alone.wait_until_entered()
+            work.submit("new", id="new").result(TIMEOUT_SECONDS)
+            assert alone.count == 1
+        finally:
+            alone.open()
+        for job in jobs:
+            job.result(TIMEOUT_SECONDS)
+
+
+@pytest.mark.parametrize("error", [JournalBusyError("journal", 1), Crash()])
+def test_slot_that_could_not_be_released_is_freed_later(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, error: Any
+) -> None:
+    store = app.journal._store
+
+    def break_the_release(order: int) -> None:
+        if order == 1 and not site.done:
+            monkeypatch.setattr(store, "commit", Stub(store.commit, error, store.commit))
+        site.done.append(order)
+
+    send = app.effect(name="send", limit=app.limit("one", concurrency=1))(break_the_release)
+    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    with contextlib.suppress(Crash):
+        site.recover()
+    site.run()
+    assert site.done == [1, 2]

@@ -1,0 +1,70 @@
+"""Submissions and deliveries in the application's transaction."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from journal import JobNotFoundError
+from tests.support.postgres import connect
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub
+
+
+def test_delay_and_labels_go_through_the_outbox(cluster: Site) -> None:
+    work = cluster.app.handler(name="work", labels=lambda name: {"customer": name})(lambda _: None)
+    with connect(cluster.location) as connection:
+        delayed = work.submit("ann", id="a", delay=60, connection=connection)
+        others = work.submit_all([("b", "bob"), ("c", "ann")], connection=connection)
+    cluster.recover()
+
+    assert [status(job) for job in (delayed, *others)] == [("waiting", "delay"), COMPLETED, COMPLETED]
+    assert [job.id for job in cluster.app.jobs(labels={"customer": "ann"})] == ["a", "c"]
+
+
+def test_delivery_counts_only_if_its_transaction_commits(cluster: Site) -> None:
+    app = cluster.app
+    chat = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(2)])
+    with connect(cluster.location) as connection:
+        job = chat.submit(1, id="a", connection=connection)
+        assert job.deliver("message", "first", id="1", connection=connection)
+        with connection.transaction(force_rollback=True):
+            job.deliver("message", "rolled back", id="2", connection=connection)
+        job.deliver("message", "repeat", id="1", connection=connection)
+        chat.job("unknown").deliver("message", connection=connection)
+    cluster.recover()
+    assert status(job) == ("waiting", "event")
+    assert [entry.reason.partition(":")[0] for entry in app.journal.outbox()] == [JobNotFoundError.__name__]
+
+    async def deliver() -> None:
+        import psycopg
+
+        async with await psycopg.AsyncConnection.connect(cluster.location.partition("?")[0]) as connection:
+            assert await job.deliver_async("message", "second", id="3", connection=connection)
+
+    asyncio.run(deliver())
+    cluster.recover()
+    assert job.result(0) == ["first", "second"]
+
+
+def test_job_enqueues_again_after_a_rollback_and_gets_no_child(cluster: Site) -> None:
+    app = cluster.app
+    other = app.handler(name="other")(lambda _: app.wait_for("go"))
+    before_commit = Stub(Boom(), None)
+
+    @app.handler
+    def work(_: int) -> None:
+        with connect(cluster.location) as connection:
+            other.submit(1, id="o", connection=connection).deliver("go", "went", connection=connection)
+            before_commit()
+
+    work.submit(1, id="a")
+    cluster.run()
+    assert (other.job("o").result(0), other.job("o").info().parent) == ("went", None)
+
+
+def test_enqueueing_for_a_retired_handler_is_refused(cluster: Site) -> None:
+    work: Any = cluster.app.handler(name="work")(lambda _: None)
+    cluster.admin.retire("work", **BY)
+    with connect(cluster.location) as connection, pytest.raises(ValueError, match="is retired"):
+        work.submit(1, id="a", connection=connection)
