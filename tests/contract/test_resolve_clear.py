@@ -234,18 +234,21 @@ def settle_by(mode: str) -> Callable[[Journal, Any], Any]:
 
 @pytest.mark.parametrize("mode", ["effect", "run_effect", "recover"])
 def test_success_after_resolve_as_not_performed_raises_and_logs(
-    open_journal: Callable[..., Journal], mode: str
+    open_journal: Callable[..., Journal], clock: Any, mode: str
 ) -> None:
     warned: list[tuple[str, dict[str, Any]]] = []
     logger = SimpleNamespace(
         debug=ignore, info=ignore, error=ignore, warning=lambda event, **fields: warned.append((event, fields))
     )
-    j = open_journal(logger=logger)
+    j = open_journal(logger=logger, run_timeout=10)
     blocker = BlockingStub("secret-proof")
     owner = BackgroundCall(lambda: settle_by(mode)(j, blocker))
     blocker.wait_until_entered()
     at = position(j, "k")
-    j.resolve("k", Uncertain(), expected_position=at, reason="r")  # It no longer counts as in flight.
+    j.resolve("k", Uncertain(), expected_position=at, reason="r")
+    with pytest.raises(EffectInFlightError):
+        j.resolve("k", NotPerformed("none"), expected_position=at + 1, reason="r")
+    clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
     j.resolve("k", NotPerformed("none"), expected_position=at + 1, reason="r")
     blocker.open()
     error = owner.error()
