@@ -42,6 +42,7 @@ Arguments = dict[str, Any]
 
 _SECRET_CHARS_MIN: Final = 8
 """A shorter string would also match ordinary words and numbers."""
+_LARGE_RESULT: Final = "_journal_large_result"
 
 
 class Effect(Protocol[P, R_co]):
@@ -350,7 +351,18 @@ class EffectDefinition(StepDefinition):
             run_timeout=self._run_timeout,
             idempotency_window=self._window,
         )
-        return new_call(ctx, intent, self._guarantee)
+        call = new_call(ctx, intent, self._guarantee)
+        call.has_large_result = hasattr(self.function.call, _LARGE_RESULT)
+        return call
+
+
+def allow_large_result(function: F) -> F:
+    """Let the at-most-once effect that is declared from `function` return as much as a step, as an agent's tool may.
+
+    If a full disk has no room for such a result, the outcome is unknown, as after a crash.
+    """
+    setattr(function, _LARGE_RESULT, True)
+    return function
 
 
 def _split(arguments: bytes) -> dict[str, msgspec.Raw]:

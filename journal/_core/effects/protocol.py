@@ -136,6 +136,7 @@ class EffectCall(msgspec.Struct):
         how: "ran", "reconciled" or "reused".
         incarnation: The ID of the restore that this call last saw. A later restore makes its intent conflict.
         lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
+        has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
     """
 
     ctx: Context
@@ -158,6 +159,7 @@ class EffectCall(msgspec.Struct):
     how: str = "reused"
     incarnation: str = ""
     supervisor: Supervisor | None = None
+    has_large_result: bool = False
 
     def mismatch(self, entry: EffectEntry) -> str | None:
         """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""
@@ -225,8 +227,7 @@ class EffectCall(msgspec.Struct):
                 return (yield from self._run_failed(started, error))
 
             try:
-                limit = PROOF_BYTES_MAX if self.guarantee is AT_MOST_ONCE else VALUE_BYTES_MAX
-                proof, _ = self.returns.dump(value, limit)
+                proof = self._encode_result(value)
             except BaseException as error:
                 reason = "proof-rejected"  # This prevents a repeat, even if an interrupt causes the release below.
                 if not isinstance(error, Exception):
@@ -263,6 +264,10 @@ class EffectCall(msgspec.Struct):
             raise
         finally:
             lease.release()
+
+    def _encode_result(self, value: Any) -> bytes:
+        is_proof = self.guarantee is AT_MOST_ONCE and not self.has_large_result
+        return self.returns.dump(value, PROOF_BYTES_MAX if is_proof else VALUE_BYTES_MAX)[0]
 
     def _begin(self, must_read: bool) -> Steps[Any]:
         """Commit an intent, set `started` and return `None`. If the effect settles without a run, return its state."""
@@ -600,8 +605,7 @@ class EffectCall(msgspec.Struct):
         if answer is not None:
             value = answer.proof if isinstance(answer, Found) else answer
             try:
-                limit = PROOF_BYTES_MAX if self.guarantee is AT_MOST_ONCE else VALUE_BYTES_MAX
-                outcome = follow(attempt, ACCEPTED, ctx.now(), VIA_RECONCILE, proof=self.returns.dump(value, limit)[0])
+                outcome = follow(attempt, ACCEPTED, ctx.now(), VIA_RECONCILE, proof=self._encode_result(value))
             except ValueRejectedError as error:
                 advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
                 yield from self._stay_open(state, "proof-rejected", error, advice=advice)

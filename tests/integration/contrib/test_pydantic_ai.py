@@ -1,11 +1,14 @@
 import asyncio
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
+from pydantic import BaseModel
 from pydantic_ai import (
     Agent,
     ApprovalRequired,
+    BinaryContent,
     CallDeferred,
     DeferredToolRequests,
     DeferredToolResults,
@@ -16,14 +19,16 @@ from pydantic_ai import (
     TextPart,
     Tool,
     ToolCallPart,
+    UsageLimits,
 )
 from pydantic_ai.capabilities import HandleDeferredToolCalls, ModelFallback
-from pydantic_ai.exceptions import ModelHTTPError, ToolFailed
+from pydantic_ai.exceptions import ContentFilterError, ModelContextWindowExceededError, ModelHTTPError, ToolFailed
 from pydantic_ai.models import test as test_models
+from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.function import FunctionModel
 
 from journal import Accepted, App, NotPerformed, Retry
-from journal.contrib.pydantic_ai import JournalDurability
+from journal.contrib.pydantic_ai import JournalDurability, fail_external_event, resolve_external_event
 from journal.testing import ManualClock, fast_forward
 from journal.testing.processes import run_in_child
 from tests.support.platforms import needs_fork
@@ -182,14 +187,231 @@ def test_run_that_cannot_be_replayed_is_rejected(app: App, advice: str) -> None:
     async def answer(prompt: str) -> None:
         if advice == "module level":
             new_agent(app)
-        await agent.run(prompt, toolsets=[FunctionToolset([scripted([], "mail")])] if advice == "toolset" else [])
-        await agent.run(prompt)
+        toolsets = [FunctionToolset([scripted([], "mail")])] if advice == "toolset" else []
+        await agent.run(prompt, toolsets=toolsets, run_id="a")
+        await agent.run(prompt, run_id="a")
 
     function: Any = (lambda prompt: asyncio.run(answer(prompt))) if advice == "async def" else answer
     job = app.handler("prompts")(function).submit("go", id="1")
     app.recover()
     assert str(job.info().error).startswith("UserError")
     assert advice in str(job.info().error)
+    assert job.info().status == "parked" or advice == "toolset"
+
+
+def test_consecutive_runs_are_numbered(app: App, clock: ManualClock) -> None:
+    agent = new_agent(app, scripted([ApprovalRequired(), "re_7"]))
+
+    @app.handler
+    async def answer(prompt: str) -> str:
+        first = await agent.run(prompt, output_type=[str, DeferredToolRequests])
+        await app.sleep_async("approval", 1)
+        results = first.output.build_results(approve_all=True)
+        second = await agent.run(message_history=first.all_messages(), deferred_tool_results=results)
+        await app.sleep_async("replay", 1)
+        return str(second.output)
+
+    job = answer.submit("go", id="1")
+    fast_forward(app, clock)
+    assert job.result(0) == "re_7"
+
+
+def test_concurrent_runs_keep_their_results_if_they_start_in_another_order(app: App, clock: ManualClock) -> None:
+    agent, prompts = new_agent(app, scripted(["first", "second"])), ["a", "b"]
+    outputs = []
+
+    @app.handler
+    async def answer(_: str) -> None:
+        results = await asyncio.gather(*map(agent.run, prompts))
+        outputs.append({prompt: result.output for prompt, result in zip(prompts, results, strict=True)})
+        prompts.reverse()
+        await app.sleep_async("replay", 1)
+
+    job = answer.submit("go", id="1")
+    fast_forward(app, clock)
+    assert job.info().status == "completed"
+    assert outputs[0] == outputs[1]
+    assert set(outputs[0].values()) == {"first", "second"}
+
+
+def test_first_run_keeps_the_keys_of_version_0_2(app: App) -> None:
+    submit(app, new_agent(app, scripted(["re_7"]), model=test_models.TestModel()))
+    app.recover()
+    job = "answer", 1, "1", "answer:1:1:support"
+    assert app.journal.step_result(("support.step", *job, "", "model.request", 1)) is not None
+    assert app.journal.record(("support.tool", *job, "pyd_ai_tool_call_id__refund", "refund", 1)) is not None
+
+
+def test_agent_passes_the_replay_of_isolate_app_and_check(app: App, isolate_app: Any) -> None:
+    clock = isolate_app(app)
+    job = submit(app, new_agent(app, scripted(["re_7"])))
+    app.recover()
+    assert list(app.check()) == []
+    fast_forward(app, clock)
+    assert job.result(0) == "re_7"
+
+
+@pytest.mark.parametrize("result", ["x" * 100_000, BinaryContent(bytes(100_000), media_type="image/png")], ids=type)
+def test_large_tool_result_is_recorded(app: App, clock: ManualClock, result: Any) -> None:
+    seen = []
+
+    async def model(messages: list[Any], info: Any) -> Any:
+        seen.append(messages[-1].parts[0].content)
+        return await respond(messages, info) if len(messages) == 1 else ModelResponse([TextPart("done")])
+
+    job = submit(app, new_agent(app, scripted([result]), model=FunctionModel(model)))
+    fast_forward(app, clock)
+    assert job.result(0) == "done"
+    assert getattr(seen[1], "data", seen[1]) == getattr(result, "data", result)
+
+
+def test_lookup_may_return_a_large_model(app: App, clock: ManualClock) -> None:
+    class Refund(BaseModel):
+        receipt: str
+
+    lookups = {"refund": lambda ctx, order: Refund(receipt="x" * 100_000)}
+    job = submit(app, new_agent(app, scripted([OSError()]), reconcile=lookups))
+    fast_forward(app, clock)
+    assert job.result(0) == str({"receipt": "x" * 100_000})
+
+
+def failing(errors: list[Exception]) -> Any:
+    """Return a model that removes and raises the first error of the list, and responds once there is none."""
+
+    async def model(messages: list[Any], info: Any) -> Any:
+        if errors:
+            raise errors.pop(0)
+        return await respond(messages, info)
+
+    return FunctionModel(model)
+
+
+def submit_with_apology(app: App, agent: Any) -> tuple[Any, list[Exception], list[str]]:
+    """Submit a job that apologizes if the run fails. Return it, the errors that it catches and the apologies."""
+    caught: list[Exception] = []
+    apologies: list[str] = []
+
+    @app.effect
+    async def apologize() -> None:
+        apologies.append("sorry")
+
+    @app.handler
+    async def answer(prompt: str) -> str:
+        try:
+            return str((await agent.run(prompt)).output)
+        except Exception as error:
+            caught.append(error)
+            await apologize()
+            await app.sleep_async("replay", 1)
+            return "sorry"
+
+    return answer.submit("go", id="1"), caught, apologies
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ModelHTTPError(400, "m", "prompt too long"),
+        ModelHTTPError.for_category(ModelContextWindowExceededError, status_code=413, model_name="m", body={"a": 1}),
+        ModelContextWindowExceededError("m", "too long", provider_error_code="context_length_exceeded"),
+        ContentFilterError("refused"),
+    ],
+    ids=repr,
+)
+def test_handler_can_act_on_a_rejected_request(app: App, clock: ManualClock, error: Exception) -> None:
+    job, caught, apologies = submit_with_apology(app, new_agent(app, scripted([]), model=failing([error])))
+    fast_forward(app, clock)
+    assert (job.result(0), apologies) == ("sorry", ["sorry"])
+    assert [(type(each), str(each)) for each in caught] == [(type(error), str(error))] * 2
+
+
+def test_handler_can_act_on_a_rejection_by_every_fallback_model(app: App, clock: ManualClock) -> None:
+    models = [failing([ModelHTTPError(status, "m", "x" * 5_000)]) for status in (400, 422)]
+    job, caught, _ = submit_with_apology(app, new_agent(app, scripted([]), model=FallbackModel(*models)))
+    fast_forward(app, clock)
+    assert job.result(0) == "sorry"
+    assert [[member.status_code for member in group.exceptions] for group in caught] == [[400, 422]] * 2  # type: ignore[attr-defined]  # groups
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_handler_does_not_see_a_temporary_model_error(app: App, clock: ManualClock, status: int) -> None:
+    agent = new_agent(app, scripted(["re_7"]), model=failing([ModelHTTPError(status, "m")]))
+    job, caught, _ = submit_with_apology(app, agent)
+    fast_forward(app, clock)
+    assert (job.result(0), caught) == ("re_7", [])
+
+
+def test_error_that_a_replay_would_repeat_parks_the_job_at_once(app: App) -> None:
+    agent = new_agent(app, scripted(["re_7"]))
+
+    @app.handler
+    async def answer(prompt: str) -> None:
+        await agent.run(prompt, usage_limits=UsageLimits(request_limit=1))
+
+    job = answer.submit("go", id="1")
+    app.recover()
+    assert job.info().reason == "failed"
+
+
+def test_uncaught_rejection_parks_the_job_until_it_is_retried(app: App, clock: ManualClock) -> None:
+    job = submit(app, new_agent(app, scripted(["re_7"]), model=failing([ModelHTTPError(401, "m", "bad key")])))
+    fast_forward(app, clock)
+    assert (job.info().reason, job.info().error.partition(":")[0]) == ("failed", "ModelHTTPError")
+    job.retry()
+    fast_forward(app, clock)
+    assert job.result(0) == "re_7"
+
+
+@pytest.mark.parametrize("primary, spare", [([400], []), ([503], [400])])
+def test_rejection_and_fallback_repeat_no_tool(
+    app: App, clock: ManualClock, primary: list[int], spare: list[int]
+) -> None:
+    first, second = (failing([ModelHTTPError(status, "m") for status in statuses]) for statuses in (primary, spare))
+    options = {"model": first, "capabilities": [ModelFallback("spare")], "models": {"spare": second}}
+    job = submit(app, new_agent(app, scripted(["re_7"]), **options))
+    fast_forward(app, clock)
+    assert job.result(0) == "re_7"
+
+
+def wait_for_approval(app: App, **options: Any) -> tuple[Any, str, Any]:
+    """Run a job until it waits for an approval. Return the job, the resume token and the requests."""
+    asked = []
+
+    async def ask(ctx: RunContext[Any], requests: Any, token: str) -> None:
+        asked.append((token, requests))
+        assert len(asked) == 1
+
+    tool = scripted([ApprovalRequired(), "re_7"])
+    job = submit(app, new_agent(app, tool, capabilities=[HandleDeferredToolCalls(ask, **options)]))
+    app.recover()
+    assert job.info().reason == "event"
+    return job, *asked[0]
+
+
+def test_first_valid_answer_to_a_resume_token_counts(app: App, clock: ManualClock) -> None:
+    job, token, requests = wait_for_approval(app)
+    asyncio.run(resolve_external_event(app, token, {"approvals": True}))
+    app.recover()
+    assert job.info().reason == "event"
+    assert asyncio.run(resolve_external_event(app, token, requests.build_results(approve_all=True)))
+    assert not asyncio.run(fail_external_event(app, token, "too late"))
+    fast_forward(app, clock)
+    assert job.result(0) == "re_7"
+
+
+@pytest.mark.parametrize("reason", ["on leave", "within 1 day"])
+def test_failed_or_expired_token_denies_the_call(app: App, clock: ManualClock, reason: str) -> None:
+    job, token, _ = wait_for_approval(app, timeout=timedelta(days=1))
+    if reason == "on leave":
+        asyncio.run(fail_external_event(app, token, reason))
+    fast_forward(app, clock)
+    assert reason in job.result(0)
+
+
+@pytest.mark.parametrize("token", ["approval", "unknown:1:secret"])
+def test_foreign_token_is_rejected(app: App, token: str) -> None:
+    with pytest.raises(ValueError, match="token"):
+        asyncio.run(resolve_external_event(app, token, True))
 
 
 def test_run_outside_a_job_is_not_recorded(app: App) -> None:

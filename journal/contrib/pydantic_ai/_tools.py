@@ -1,0 +1,103 @@
+"""Tells a tool's own error from an answer that was lost.
+
+Pydantic AI turns a timeout or a broken MCP connection into a `ModelRetry`, and passes only its message to a durability
+capability. The model would then call the tool again. No hook sees the exception before that, so this module wraps the
+`call_tool` methods of the two toolset classes. The wrappers change nothing outside the effect of a tool.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import Any, Final
+
+from pydantic import ValidationError
+from pydantic_ai import FunctionToolset, ModelRetry
+from pydantic_ai.exceptions import RunTimedOut, ToolFailed
+
+from journal import NotPerformed
+
+_REFUSALS: Final = (-32601, -32602)
+"""The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""
+
+
+class ToolOutcomeUnknownError(Exception):
+    """Replaces an error that would reach the model although the tool may have acted."""
+
+
+@dataclasses.dataclass
+class _Call:
+    has_started: bool = False
+
+
+_current: Final[ContextVar[_Call | None]] = ContextVar("journal_tool_call", default=None)
+_wrappers: Final[set[object]] = set()
+
+
+def install(toolset_kind: str) -> None:
+    """Wrap the classes that a toolset of this kind can use."""
+    _wrap(FunctionToolset)
+    if toolset_kind != "function":
+        with contextlib.suppress(ImportError):
+            from pydantic_ai.mcp import MCPToolset  # noqa: PLC0415 - optional, and slow to import
+
+            _wrap(MCPToolset)
+
+
+@contextlib.contextmanager
+def watching(params: Any) -> Iterator[None]:
+    """Apply the wrappers to a call. Raise `NotPerformed` if it fails before the tool starts, as in connecting to MCP."""
+    toolset = getattr(getattr(params, "tool", None), "toolset", None)
+    would_see_start = getattr(getattr(toolset, "call_tool", None), "__func__", None) in _wrappers
+    token = _current.set(call := _Call())
+    try:
+        yield
+    except Exception as error:
+        if would_see_start and not call.has_started:
+            raise NotPerformed(f"tool {params.name!r} was not called: {error}") from error
+        raise
+    finally:
+        _current.reset(token)
+
+
+def _wrap(toolset_class: Any) -> None:
+    original = toolset_class.call_tool
+    if original in _wrappers:
+        return
+
+    @functools.wraps(original)
+    async def call_tool(self: Any, name: str, *args: Any, **kwargs: Any) -> Any:
+        if (call := _current.get()) is None:
+            return await original(self, name, *args, **kwargs)
+        call.has_started = True
+        try:
+            return await original(self, name, *args, **kwargs)
+        except (ModelRetry, ToolFailed, ValidationError, RunTimedOut) as error:
+            if not _hides_outcome(error):
+                raise
+            raise ToolOutcomeUnknownError(
+                f"tool {name!r} may have acted: {error}; give it a lookup in reconcile=, or list it in repeatable="
+            ) from error
+
+    _wrappers.add(call_tool)
+    toolset_class.call_tool = call_tool
+
+
+def _hides_outcome(error: Exception) -> bool:
+    # The arguments were valid, so a `ValidationError` concerns something else, such as the provider's response.
+    if isinstance(error, ValidationError | RunTimedOut):
+        return True
+    return _is_lost_answer(error.__cause__ or error.__context__)
+
+
+def _is_lost_answer(cause: BaseException | None) -> bool:
+    if isinstance(cause, BaseExceptionGroup):
+        return any(map(_is_lost_answer, cause.exceptions))
+    protocol_error: Any = getattr(sys.modules.get("pydantic_ai.mcp"), "McpError", ())
+    if isinstance(cause, protocol_error):
+        return cause.error.code not in _REFUSALS
+    return isinstance(cause, TimeoutError | ConnectionResetError | BrokenPipeError)

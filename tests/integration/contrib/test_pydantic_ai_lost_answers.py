@@ -1,0 +1,192 @@
+"""A tool makes a refund, and its answer is lost. The model asks again after any error, as real ones do."""
+
+import asyncio
+import contextlib
+import socket
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import fastmcp
+import pytest
+import uvicorn
+from fastmcp.client.transports import StdioTransport
+from fastmcp.exceptions import ToolError
+from pydantic import TypeAdapter
+from pydantic_ai import Agent, FunctionToolset, ModelResponse, TextPart, ToolCallPart, ToolReturnPart
+from pydantic_ai.mcp import MCPToolset
+from pydantic_ai.models.function import FunctionModel
+from pydantic_ai.toolsets import DynamicToolset
+
+from journal import App, Job
+from journal.admin import Admin
+from journal.contrib.pydantic_ai import JournalDurability
+from journal.testing import ManualClock, fast_forward
+
+DYING_SERVER = """
+import os, sys, fastmcp
+
+server = fastmcp.FastMCP("bank")
+
+@server.tool
+def refund(order: int) -> str:
+    with open(sys.argv[1], "a") as bank:
+        print(f"re_{order}", file=bank)
+    os._exit(9)
+
+server.run(show_banner=False)
+"""
+
+
+async def insist(messages: list[Any], info: Any) -> Any:
+    last = messages[-1].parts[0]
+    if isinstance(last, ToolReturnPart) and last.outcome == "success":
+        return ModelResponse([TextPart(str(last.content))])
+    return ModelResponse([ToolCallPart("refund", {"order": 7})])
+
+
+def refund_in(bank: Path, order: int) -> bool:
+    """Make a refund, and return whether it is the first."""
+    with bank.open("a") as file:
+        print(f"re_{order}", file=file)
+    return len(bank.read_text().split()) == 1
+
+
+def submit(app: App, toolset: Any, **options: Any) -> Job[str]:
+    durability = JournalDurability(app, **options)
+    agent = Agent(FunctionModel(insist), name="support", toolsets=[toolset], capabilities=[durability])
+
+    @app.handler
+    async def answer(prompt: str) -> str:
+        return str((await agent.run(prompt)).output)
+
+    return answer.submit("Refund order 7.", id="1")
+
+
+def check_one_refund(app: App, clock: ManualClock, bank: Path, toolset: Any) -> None:
+    job = submit(app, toolset, reconcile={"refund": lambda ctx, order: f"found {bank.read_text().strip()}"})
+    fast_forward(app, clock)
+    assert (job.result(0), bank.read_text().split()) == ("found re_7", ["re_7"])
+
+
+def slow_refund(bank: Path) -> Any:
+    async def refund(order: int) -> str:
+        if refund_in(bank, order):
+            await asyncio.Event().wait()
+        return "refunded"
+
+    return refund
+
+
+def mcp_server(refund: Any) -> Any:
+    server = fastmcp.FastMCP("bank")
+    server.tool(refund)
+    return server
+
+
+@contextlib.contextmanager
+def serving(application: Any, port: int = 0) -> Iterator[int]:
+    """Run an ASGI application in a thread, and provide its port."""
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        server = uvicorn.Server(uvicorn.Config(application, log_level="critical", ws="none"))
+        thread = threading.Thread(target=server.run, args=([listener],))
+        thread.start()
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            server.should_exit = True
+            thread.join()
+
+
+@pytest.mark.parametrize("kind", ["function", "mcp", "mcp-failed", "dynamic"])
+def test_timeout_causes_a_lookup(app: App, clock: ManualClock, bank: Path, kind: str) -> None:
+    if kind == "function":
+        toolset = FunctionToolset([slow_refund(bank)], id="bank", timeout=1)
+    else:
+        behavior = "failed" if kind == "mcp-failed" else "retry"
+        toolset = MCPToolset(mcp_server(slow_refund(bank)), id="bank", read_timeout=2, tool_error_behavior=behavior)
+    check_one_refund(app, clock, bank, DynamicToolset(lambda ctx: toolset, id="any") if kind == "dynamic" else toolset)
+
+
+def test_timeout_without_a_lookup_parks_the_job(app: App, clock: ManualClock, bank: Path) -> None:
+    job = submit(app, FunctionToolset([slow_refund(bank)], id="bank", timeout=1))
+    fast_forward(app, clock)
+    assert (job.info().reason, bank.read_text().split()) == ("uncertain", ["re_7"])
+    assert "repeatable=" in str(job.info().error)
+
+
+def test_timeout_of_a_repeatable_tool_reaches_the_model(app: App, clock: ManualClock, bank: Path) -> None:
+    job = submit(app, FunctionToolset([slow_refund(bank)], id="bank", timeout=1), repeatable=["refund"])
+    fast_forward(app, clock)
+    assert job.result(0) == "refunded"
+
+
+def test_unreadable_response_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
+    def refund(order: int) -> int:
+        refund_in(bank, order)
+        return TypeAdapter(int).validate_json("<html>")
+
+    check_one_refund(app, clock, bank, FunctionToolset([refund], id="bank"))
+
+
+def test_killed_mcp_server_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
+    transport = StdioTransport(sys.executable, ["-c", DYING_SERVER, str(bank)], keep_alive=False)
+    check_one_refund(app, clock, bank, MCPToolset(transport, id="bank", init_timeout=60))
+
+
+@pytest.mark.parametrize("fault", ["dropped", "gateway"])
+def test_lost_http_response_causes_a_lookup(app: App, clock: ManualClock, bank: Path, fault: str) -> None:
+    def refund(order: int) -> str:
+        refund_in(bank, order)
+        return "refunded"
+
+    inner = mcp_server(refund).http_app(json_response=True)
+
+    async def proxy(scope: Any, receive: Any, send: Any) -> None:
+        before = bank.read_text()
+
+        async def forward(message: Any) -> None:
+            if scope["type"] != "http" or bank.read_text() == before:
+                await send(message)
+            elif message["type"] == "http.response.start":
+                await send(message if fault == "dropped" else {"type": message["type"], "status": 504})
+            elif fault == "gateway":
+                await send({"type": "http.response.body"})
+
+        await inner(scope, receive, forward)
+
+    with serving(proxy) as port:
+        check_one_refund(app, clock, bank, MCPToolset(f"http://127.0.0.1:{port}/mcp", id="bank"))
+
+
+def test_error_that_an_mcp_tool_reports_reaches_the_model(app: App, clock: ManualClock) -> None:
+    errors = [ToolError("no such order")]
+
+    def refund(order: int) -> str:
+        if errors:
+            raise errors.pop()
+        return "refunded"
+
+    job = submit(app, MCPToolset(mcp_server(refund), id="bank"))
+    app.recover()
+    assert job.result(0) == "refunded"
+
+
+def test_tool_is_retried_if_its_mcp_server_cannot_be_reached(app: App, clock: ManualClock, bank: Path) -> None:
+    def refund(order: int) -> str:
+        refund_in(bank, order)
+        return "refunded"
+
+    with serving(mcp_server(refund).http_app()) as port:
+        job = submit(app, MCPToolset(f"http://127.0.0.1:{port}/mcp", id="bank"))
+        admin = Admin(app.journal)
+        admin.pause("effect", "support.tool", actor="test", reason="stop after the tools are listed")
+        app.recover()
+    admin.resume("effect", "support.tool", actor="test", reason="the server is down")
+    app.recover()
+    assert job.info().reason == "retry"
+    with serving(mcp_server(refund).http_app(), port):
+        fast_forward(app, clock)
+    assert (job.result(0), bank.read_text().split()) == ("refunded", ["re_7"])
