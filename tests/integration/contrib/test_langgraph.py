@@ -1,17 +1,19 @@
 import asyncio
+import operator
+import socket
 import uuid
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 
 import pytest
 from langchain_core.language_models import GenericFakeChatModel
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
-from langchain_core.tools import tool
+from langchain_core.tools import InjectedToolCallId, ToolException, tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.sqlite import SqliteSaver
 from langgraph.graph import MessagesState, StateGraph
-from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime
+from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condition
 from langgraph.types import Command, Send, interrupt
 
 from journal import App, EffectUncertainError, EffectUnresolvedError, NotPerformed
@@ -116,3 +118,159 @@ def test_explicit_key_needs_no_checkpointer(app: App, bank: Path, fatal_refund: 
     refund = at_most_once(app, key=lambda order: order)(fatal_refund)
     assert [replies(new_graph(refund, None).invoke(PROMPT)) for _ in range(2)] == [["re_7"], ["re_7"]]
     assert bank.read_text().split() == ["re_7"]
+
+
+def insisting_graph(refund: Any, **options: Any) -> Any:
+    """Return a graph whose model requests the refund again after an error, as real ones do."""
+
+    def model(state: Any) -> Any:
+        last = state["messages"][-1]
+        if isinstance(last, ToolMessage) and last.status == "success":
+            return {"messages": [AIMessage(last.content)]}
+        call = {"name": "refund", "args": {"order": 7}, "id": uuid.uuid4().hex}
+        return {"messages": [AIMessage("", tool_calls=[call])]}
+
+    graph = StateGraph(MessagesState).add_node("model", model).set_entry_point("model")
+    graph.add_node("tools", ToolNode([refund], **options)).add_edge("tools", "model")
+    return graph.add_conditional_edges("model", tools_condition).compile(InMemorySaver())
+
+
+def unanswered_refund(bank: Path, fault: str) -> Any:
+    """Return a tool whose provider makes the refund, and then does not answer or drops the connection."""
+
+    def refund(order: int) -> str:
+        """Refund an order."""
+        client, server = socket.socketpair()
+        with client, server:
+            client.sendall(f"re_{order}\n".encode())
+            with bank.open("ab") as file:
+                file.write(server.recv(100))
+            if fault == "dropped":
+                server.close()
+            client.settimeout(0.01)
+            try:
+                if not client.recv(100):
+                    raise ConnectionResetError
+            except OSError as error:
+                if fault == "reported":
+                    raise ToolException("try again") from error
+                raise
+        return "refunded"
+
+    return refund
+
+
+@pytest.mark.parametrize("has_lookup", [False, True])
+@pytest.mark.parametrize("fault", ["timeout", "dropped", "reported"])
+def test_lost_answer_never_reaches_the_model(app: App, bank: Path, fault: str, has_lookup: bool) -> None:
+    effect = at_most_once(app)(unanswered_refund(bank, fault))
+    if has_lookup:
+        effect.reconcile(lambda: bank.read_text().strip())
+    graph = insisting_graph(tool(effect), handle_tool_errors=True)
+    if has_lookup:
+        assert invoke(graph, PROMPT)["messages"][-1].content == "re_7"
+    else:
+        with pytest.raises(EffectUnresolvedError):
+            invoke(graph, PROMPT)
+        with pytest.raises(EffectUncertainError):
+            invoke(graph, None)
+    assert bank.read_text().split() == ["re_7"]
+
+
+def test_async_tool_is_looked_up_after_a_timeout(app: App) -> None:
+    calls = []
+
+    @at_most_once(app)
+    async def refund(order: int) -> str:
+        calls.append(order)
+        raise TimeoutError
+
+    refund.reconcile(lambda order: f"re_{order}")
+    assert (replies(invoke(new_graph(refund, InMemorySaver()), PROMPT, is_async=True)), calls) == (["re_7"], [7])
+
+
+def test_unknown_outcome_stops_a_graph_with_parallel_tasks(app: App, bank: Path) -> None:
+    graph = new_graph(at_most_once(app)(unanswered_refund(bank, "timeout")), InMemorySaver(), (7, 8), uses_send=True)
+    with pytest.raises(EffectUnresolvedError):
+        invoke(graph, PROMPT)
+
+
+class PlainState(TypedDict):
+    messages: Annotated[list[Any], operator.add]
+
+
+def tools_only(refund: Any, state: Any = MessagesState) -> Any:
+    graph = StateGraph(state).add_node("tools", ToolNode([refund])).set_entry_point("tools")
+    return graph.compile(InMemorySaver())
+
+
+def request(order: int) -> Any:
+    return {"messages": [AIMessage("", tool_calls=[{"name": "refund", "args": {"order": order}, "id": "call_0"}])]}
+
+
+def travel_back(graph: Any, *, is_fork: bool = False) -> Any:
+    """Run the last call of the tool again from its checkpoint, and return the tool's message."""
+    config = next(state.config for state in graph.get_state_history(THREAD) if state.next == ("tools",))
+    if is_fork:
+        config = graph.update_state(config, {"messages": []})
+    return graph.invoke(None, config, durability="sync")["messages"][-1]
+
+
+def test_tool_exception_is_recorded_and_reaches_the_model(app: App) -> None:
+    class NoSuchOrder(ToolException):
+        pass
+
+    errors = [NoSuchOrder("no such order")]
+
+    @tool
+    @at_most_once(app)
+    def refund(order: int) -> str:
+        """Refund an order."""
+        raise errors.pop()
+
+    refund.handle_tool_error = True
+    graph = tools_only(refund)
+    messages = [invoke(graph, request(7))["messages"][-1], travel_back(graph)]
+    assert [(message.status, message.content) for message in messages] == [("error", "no such order")] * 2
+
+
+@pytest.mark.parametrize("state", [MessagesState, PlainState])
+def test_call_id_may_be_reused_in_a_later_turn(app: App, bank: Path, fatal_refund: Any, state: Any) -> None:
+    graph = tools_only(tool(at_most_once(app)(fatal_refund)), state)
+    for order in (7, 7, 8):
+        invoke(graph, request(order))
+    assert [travel_back(graph, is_fork=is_fork).content for is_fork in (False, True)] == ["re_8"] * 2
+    assert bank.read_text().split() == ["re_7", "re_7", "re_8"]
+
+
+def test_call_that_version_0_2_recorded_is_not_repeated(app: App, bank: Path, fatal_refund: Any) -> None:
+    app.journal.effect(("refund", "1", "call_0"), run=lambda: "earlier", request={"order": 7})
+    graph = tools_only(tool(at_most_once(app)(fatal_refund)))
+    assert (invoke(graph, request(7))["messages"][-1].content, bank.read_text()) == ("earlier", "")
+
+
+def test_large_result_with_an_artifact_is_recorded(app: App) -> None:
+    results = [("x" * 100_000, b"receipt")]
+
+    @tool(response_format="content_and_artifact")
+    @at_most_once(app)
+    def refund(order: int):  # type: ignore[no-untyped-def]  # the case under test
+        """Refund an order."""
+        return results.pop()
+
+    graph = tools_only(refund)
+    messages = [invoke(graph, request(7))["messages"][-1], travel_back(graph)]
+    assert [(message.content, message.artifact) for message in messages] == [("x" * 100_000, b"receipt")] * 2
+
+
+def test_command_is_recorded(app: App) -> None:
+    texts = ["refunded"]
+
+    @tool
+    @at_most_once(app)
+    def refund(order: int, call_id: Annotated[str, InjectedToolCallId]) -> Command:
+        """Refund an order."""
+        return Command(update={"messages": [ToolMessage(texts.pop(), tool_call_id=call_id)]})
+
+    graph = tools_only(refund)
+    assert [invoke(graph, request(7))["messages"][-1].content, travel_back(graph).content] == ["refunded"] * 2

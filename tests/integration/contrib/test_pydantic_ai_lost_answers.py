@@ -145,10 +145,10 @@ def test_lost_http_response_causes_a_lookup(app: App, clock: ManualClock, bank: 
     inner = mcp_server(refund).http_app(json_response=True)
 
     async def proxy(scope: Any, receive: Any, send: Any) -> None:
-        before = bank.read_text()
+        before = await asyncio.to_thread(bank.read_text)
 
         async def forward(message: Any) -> None:
-            if scope["type"] != "http" or bank.read_text() == before:
+            if scope["type"] != "http" or await asyncio.to_thread(bank.read_text) == before:
                 await send(message)
             elif message["type"] == "http.response.start":
                 await send(message if fault == "dropped" else {"type": message["type"], "status": 504})

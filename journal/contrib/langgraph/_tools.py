@@ -1,0 +1,184 @@
+"""The decorator, and the wrappers on both sides of a tool's effect."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import typing
+from collections.abc import Callable, Collection, Iterator
+from contextvars import ContextVar
+from typing import Any, Final, ParamSpec, TypeVar
+
+from langchain_core.runnables import RunnableConfig, ensure_config
+from langchain_core.tools import InjectedToolArg
+from langgraph.errors import GraphInterrupt
+from langgraph.prebuilt import ToolRuntime
+from langgraph.types import Command
+
+from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_attempt
+from journal.app.decorators import allow_large_result
+from journal.app.options import exception_types
+from journal.contrib.langgraph import _outcomes
+from journal.contrib.langgraph._keys import call_key
+
+P = ParamSpec("P")
+R = TypeVar("R")
+ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
+
+_key_parts: Final[ContextVar[tuple[str | int, ...]]] = ContextVar("journal_tool_key")
+
+
+def at_most_once(
+    app: App,
+    *,
+    key: Callable[..., Any] | None = None,
+    not_performed: ExceptionTypes = (),
+    permanent: ExceptionTypes = (),
+    exclude: Collection[str] = (),
+    **options: Any,
+) -> Callable[[Callable[P, R]], Effect[P, R]]:
+    """Declare a tool's function, plain or async, as an effect. Put this decorator below `@tool`.
+
+    The function may call `interrupt()` before it acts, but not afterwards: an interrupt counts as not performed.
+    A `ToolException` is recorded and raised again. If the outcome is unknown, the error stops the graph even with
+    `handle_tool_errors`.
+
+    Args:
+        app: The app that records the calls.
+        key: As for `App.effect`. The default identifies the thread, the model's message and the tool call. A call with
+            the default key raises `RuntimeError` unless a `ToolNode` makes it, in a graph with a checkpointer and
+            `durability="sync"`.
+        not_performed: As for `App.effect`.
+        permanent: As for `App.effect`.
+        exclude: As for `App.effect`. Arguments that LangGraph injects are always excluded.
+        **options: The other options of `App.effect`.
+    """
+    if not isinstance(app, App):
+        raise TypeError(f"expected an App, not {app!r}; write @at_most_once(app)")
+    not_performed = exception_types(not_performed, "not_performed")
+    permanent = exception_types(permanent, "permanent")
+    excluded = [exclude] if isinstance(exclude, str) else exclude
+
+    def decorate(function: Callable[P, R]) -> Effect[P, R]:
+        if hasattr(function, "invoke"):
+            raise TypeError(f"expected a function, not a {type(function).__name__}; put @at_most_once below @tool")
+        hints = typing.get_type_hints(function, include_extras=True)
+        injected = [name for name, hint in hints.items() if _is_injected(hint)]
+        body = _inside_effect(app, function, (*not_performed, *permanent), hints.get("return", Any))
+        effect = app.effect(
+            key=key or (lambda: _key_parts.get()),  # noqa: PLW0108 - `get` has a positional-only parameter
+            not_performed=(GraphInterrupt, *not_performed),
+            permanent=(_outcomes.ReportedToolError, *permanent),
+            exclude=[*excluded, *injected],
+            **options,
+        )(allow_large_result(body))
+        find_key = tuple if key else functools.partial(call_key, app, options.get("name") or function.__name__)
+        tool: Effect[P, R] = _outside_effect(function, effect, find_key)
+        return tool
+
+    return decorate
+
+
+def _is_injected(hint: Any) -> bool:
+    origin = typing.get_origin(hint) or hint
+    return (
+        origin in (RunnableConfig, ToolRuntime)
+        or InjectedToolArg in (origin if isinstance(origin, type) else type(origin)).__mro__
+        or any(map(_is_injected, typing.get_args(hint)))
+    )
+
+
+def _is_open_type(hint: Any) -> bool:
+    """Return whether a return annotation allows values that only LangGraph can serialize."""
+    return hint in (Any, tuple) or _mentions_command(hint)
+
+
+def _mentions_command(hint: Any) -> bool:
+    return (typing.get_origin(hint) or hint) is Command or any(map(_mentions_command, typing.get_args(hint)))
+
+
+def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str | int, ...]]) -> Any:
+    """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
+    lookups = []
+
+    def reconcile(lookup: Any) -> Any:
+        lookups.append(effect.reconcile(lookup))
+        return lookup
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        with _using_key(find_key()), _outcomes.presenting_errors():
+            try:
+                return _outcomes.decode(effect(*args, **kwargs))
+            except EffectUnresolvedError as error:
+                if error.reason != "run-failed" or not lookups:
+                    raise
+            return _outcomes.decode(effect(*args, **kwargs))
+
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        with _using_key(await asyncio.to_thread(find_key)), _outcomes.presenting_errors():
+            try:
+                return _outcomes.decode(await effect(*args, **kwargs))
+            except EffectUnresolvedError as error:
+                if error.reason != "run-failed" or not lookups:
+                    raise
+            return _outcomes.decode(await effect(*args, **kwargs))
+
+    wrapper: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+    wrapper.reconcile = reconcile
+    return wrapper
+
+
+@contextlib.contextmanager
+def _using_key(parts: tuple[str | int, ...]) -> Iterator[None]:
+    token = _key_parts.set(parts)
+    try:
+        yield
+    finally:
+        _key_parts.reset(token)
+
+
+def _inside_effect(app: App, function: Callable[..., Any], declared: tuple[type[Exception], ...], returns: Any) -> Any:
+    """Return the function that the effect runs. It refuses if several calls have interrupted the same graph task.
+
+    LangGraph matches a task's answers to its interrupts by position. A recorded call skips its `interrupt()`, so the
+    next call would receive that call's approval.
+    """
+    encode = _outcomes.encode if _is_open_type(returns) else lambda result: result
+
+    def prefix() -> tuple[str, str]:
+        return "langgraph.interrupt", ensure_config()["configurable"].get("checkpoint_ns", "")
+
+    def record() -> None:
+        app.journal.run_effect((*prefix(), current_attempt().idempotency_key), lambda: None)
+
+    def check() -> None:
+        if len(list(app.journal.effects(prefix=prefix(), limit=2))) > 1:
+            raise NotPerformed(
+                "several tool calls interrupted one graph task, so their answers could be swapped; "
+                "route each call with its own Send"
+            )
+
+    def run(*args: Any, **kwargs: Any) -> Any:
+        check()
+        try:
+            with _outcomes.recording_errors(declared):
+                return encode(function(*args, **kwargs))
+        except GraphInterrupt:
+            record()
+            raise
+
+    async def run_async(*args: Any, **kwargs: Any) -> Any:
+        await asyncio.to_thread(check)
+        try:
+            with _outcomes.recording_errors(declared):
+                return encode(await function(*args, **kwargs))
+        except GraphInterrupt:
+            await asyncio.to_thread(record)
+            raise
+
+    wrapper: Any = functools.wraps(function)(run_async if inspect.iscoroutinefunction(function) else run)
+    if _is_open_type(returns):
+        wrapper.__signature__ = inspect.signature(function).replace(return_annotation=Any)
+    return wrapper
