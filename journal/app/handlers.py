@@ -138,8 +138,8 @@ class Handler(Generic[Operation, Returned, Result]):
         items = _check_items(pairs)
         if connection is None:
             return _act(self._sessions, partial(self._append, items, delay))
-        entries = _act(self._sessions, partial(self._outbox_entries, items, delay))
-        return self._enqueued(items, entries, self._sessions.get().handle.enqueue(connection, entries))
+        entries = self._entries_for(items, delay)
+        return self._enqueued(items, entries, self._sessions.enqueue(connection, entries))
 
     async def _submit_async(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
         items = _check_items(pairs)
@@ -148,6 +148,10 @@ class Handler(Generic[Operation, Returned, Result]):
         entries = await _act_async(self._sessions, partial(self._outbox_entries, items, delay))
         session = await self._sessions.get_async()
         return self._enqueued(items, entries, await session.handle.enqueue_async(connection, entries))
+
+    def _entries_for(self, pairs: Any, delay: Any) -> list[OutboxRow]:
+        """Check and encode operations that will be submitted when a transaction commits."""
+        return _act(self._sessions, partial(self._outbox_entries, _check_items(pairs), delay))
 
     def _submitter(self, session: Session) -> Submitter:
         if self.name not in session.app.handlers:  # It was declared while the calling job was running.
@@ -312,7 +316,7 @@ class Job(Generic[Result]):
         if connection is None:
             return self._change(partial(self._deliver, name, value, id))
         entry = _act(self._sessions, partial(self._outbox_entry, name, value, id))
-        self._sessions.get().handle.enqueue(connection, entry)
+        self._sessions.enqueue(connection, entry)
         return True
 
     @scope.tracked
@@ -437,6 +441,14 @@ class Job(Generic[Result]):
         except TypeMismatchError as error:
             raise TypeError(f"the result of {self!r} no longer fits its annotation: {error}; use info()") from error
         return result
+
+
+def handler_named(sessions: Sessions, name: str) -> Handler[Any, Any, Any]:
+    """Return a declared handler. Raise `ValueError` if there is none with this name."""
+    definition = sessions.registry.handlers.get(name)
+    if definition is None:
+        raise ValueError(f"unknown handler {name!r}; import the module that declares it")
+    return Handler(sessions, definition.function, definition.options["stream"])
 
 
 def job_name(sessions: Sessions, job: Any, role: str) -> JobName:

@@ -8,7 +8,7 @@ import random
 import socket
 import threading
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -16,7 +16,7 @@ from journal._core.jobs import intake, schedules
 from journal._core.jobs.options import AppContext
 from journal._core.jobs.reading import info_of
 from journal._core.requests import Steps
-from journal._records import JobRecord
+from journal._records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
@@ -26,6 +26,7 @@ from journal.app.registry import Registry
 from journal.app.waiters import Waiters
 from journal.errors import CorruptRecordError, error_text
 from journal.sync import Journal
+from journal.values import JobInfo
 
 T = TypeVar("T")
 
@@ -69,7 +70,7 @@ class Session:
             new_lock=threading.RLock,
             wait_timeout=self.handle.wait_timeout,
             process=f"{socket.gethostname()}:{os.getpid()}",
-            on_error=self._call_error_hooks,
+            on_error=self._report_error,
             on_change=self.note_change,
         )
         self.runtime = AsyncRuntime(self.handle)
@@ -125,10 +126,14 @@ class Session:
         for worker in self.workers.copy():
             worker.note_change()
 
-    def _call_error_hooks(self, error: BaseException, claim: Row[JobRecord] | None) -> None:
+    def _report_error(self, error: BaseException, claim: Row[JobRecord] | None) -> None:
+        self.call_error_hooks(error, None if claim is None else info_of(claim))
+
+    def call_error_hooks(self, error: BaseException, job: JobInfo | None) -> None:
+        """Pass an exception to the functions of `App.on_error`."""
         for hook in self.registry.error_hooks:
             try:
-                hook(error, None if claim is None else info_of(claim))
+                hook(error, job)
             except Exception as failure:  # noqa: BLE001 - an error tracker must not change what a job does
                 self.handle.log.emit("error", "error_hook_failed", error=error_text(failure, self.ctx.redact))
 
@@ -209,6 +214,10 @@ class Sessions:
         if ready := self._ready():
             return ready
         return await in_thread(self.get)
+
+    def enqueue(self, connection: Any, entries: list[OutboxRow]) -> list[int]:
+        """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
+        return self.get().handle.enqueue(connection, entries)
 
     def close(self) -> None:
         """Stop this process's workers, and close its session if there is one."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import copy
 import functools
 from collections.abc import Iterator
+from datetime import datetime, timedelta
 from typing import Any, TypeVar
 from uuid import UUID
 
-from journal import App, Handler, Job
+from journal import App, Handler, Job, JobNotFoundError
 
 try:
     from asgiref.sync import SyncToAsync
@@ -22,6 +22,9 @@ except ModuleNotFoundError as error:
         "journal.contrib.django requires Django; in your clone of effect-journal, run: pip install '.[django]'",
         name=error.name,
     ) from error
+
+from journal.contrib.django._commits import apply_on_commit
+from journal.contrib.django._isolation import ProjectApp
 
 __all__ = ["get_app", "submit"]
 
@@ -36,6 +39,9 @@ def get_app() -> App:
     `settings.JOURNAL` is a dictionary. `LOCATION` is the journal's location. The optional `OPTIONS` are passed to
     `App`. For the optional `OUTBOX`, see `submit`.
 
+    Under `manage.py test` and pytest-django, the app uses a journal in memory that is emptied after each test, and its
+    `concurrency` is 1. `App.override` takes precedence.
+
     Raises:
         ImproperlyConfigured: The setting is missing, or has a missing or unknown key.
     """
@@ -44,29 +50,50 @@ def get_app() -> App:
         raise ImproperlyConfigured('settings.JOURNAL has no location; set JOURNAL = {"LOCATION": "shop.journal"}')
     if unknown := sorted(config.keys() - {"LOCATION", "OPTIONS", "OUTBOX"}):
         raise ImproperlyConfigured(f"settings.JOURNAL has unknown keys {unknown}; use LOCATION, OPTIONS and OUTBOX")
-    app = App(config["LOCATION"], **config.get("OPTIONS", {}))
+    app = ProjectApp(config["LOCATION"], **config.get("OPTIONS", {}))
     app.around_job(lambda _: _fresh_connections())
     app.around_lookup(_fresh_connections)
     return app
 
 
-def submit(handler: Handler[T, Any, R], operation: T, *, id: str | UUID, using: str = "default") -> Job[R]:  # noqa: A002 - as in Handler.submit
+def submit(
+    handler: Handler[T, Any, R],
+    operation: T,
+    *,
+    id: str | UUID,  # noqa: A002 - as in Handler.submit
+    delay: float | timedelta | datetime | None = None,
+    using: str = "default",
+) -> Job[R]:
     """Submit an operation if the transaction on the database `using` commits, or at once outside a transaction.
 
     If the journal and that database are both on PostgreSQL, the operation is part of the transaction. The journal must
     then be in that same database; if it is not, set `OUTBOX` to false in `settings.JOURNAL`. In all other cases the
-    operation is validated and submitted after the commit, and a crash in between loses it. The returned job does not
-    exist before the commit.
+    operation is submitted after the commit, and a crash in between loses it. The returned job does not exist before the
+    commit. `id` and `delay` are as for `Handler.submit`.
+
+    Raises:
+        InvalidOperationError: The operation cannot be stored. This is raised by the call, and not after the commit.
     """
     connection = connections[using]
     if connection.get_autocommit():
-        return handler.submit(operation, id=id)
-    is_postgres = connection.vendor == "postgresql" and get_app().journal.path.startswith("postgres")
+        return handler.submit(operation, id=id, delay=delay)
+    sessions = handler._sessions  # noqa: SLF001 - private to users
+    is_postgres = connection.vendor == "postgresql" and sessions.get().handle.store.is_remote
     if is_postgres and settings.JOURNAL.get("OUTBOX", True):
-        return handler.submit(operation, id=id, connection=connection)
+        return handler.submit(operation, id=id, delay=delay, connection=connection)
     job = handler.job(id)
-    connection.on_commit(functools.partial(handler.submit, copy.deepcopy(operation), id=id))
+    if _exists(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
+        return handler.submit(operation, id=id, delay=delay)
+    apply_on_commit(sessions, connection, handler._entries_for([(id, operation)], delay))  # noqa: SLF001 - private to users
     return job
+
+
+def _exists(job: Job[Any]) -> bool:
+    try:
+        job.info()
+    except JobNotFoundError:
+        return False
+    return True
 
 
 @contextlib.contextmanager

@@ -14,7 +14,8 @@ from pydantic import TypeAdapter
 from pydantic_ai import DeferredToolResults, RetryPromptPart, ToolReturn, durable_exec
 from pydantic_core import to_jsonable_python
 
-from journal import App, Handler, WaitTimeoutError
+from journal import App, WaitTimeoutError
+from journal.app.handlers import handler_named
 from journal.contrib.pydantic_ai._backend import Backend
 from journal.contrib.pydantic_ai._runs import current_run
 
@@ -89,10 +90,7 @@ async def fail_external_event(app: App, token: str, reason: str) -> bool:
 
 async def _deliver(app: App, token: str, answer: dict[str, Any]) -> bool:
     name, job_id, wait = _parse(token)
-    sessions = app._sessions  # noqa: SLF001 - private to users
-    if (definition := sessions.registry.handlers.get(name)) is None:
-        raise ValueError(f"the token names the handler {name!r}, which this app lacks; import its module")
-    handler: Handler[Any, Any, Any] = Handler(sessions, definition.function, definition.options["stream"])
+    handler = handler_named(app._sessions, name)  # noqa: SLF001 - private to users
     return await handler.job(job_id).deliver_async(wait, answer)
 
 

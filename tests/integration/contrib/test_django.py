@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from journal import App
+from tests.support import django_project
+from tests.support.django_project import configure, postgres_database
 from tests.support.platforms import needs_signals
 
 JOBS = """
@@ -44,6 +46,24 @@ with transaction.atomic():
     transaction.on_commit(lambda: os._exit(0))
     submit(fulfil, 4, id="crashed")
 """
+REFUSALS = """
+import shop.models
+with connection.schema_editor() as editor:
+    editor.create_model(shop.models.Order)
+submit(fulfil, 1, id="taken")
+for id, make_operation, delay in [("1", lambda order: order, None), ("taken", lambda _: 2, None), ("1", lambda _: 1, -1)]:
+    try:
+        with transaction.atomic():
+            submit(fulfil, make_operation(shop.models.Order.objects.create()), id=id, delay=delay)
+    except Exception as error:
+        print(type(error).__name__, shop.models.Order.objects.count())
+"""
+MODELS = """
+from django.db import models
+
+class Order(models.Model):
+    name = models.TextField()
+"""
 CONNECTIONS = """
 fulfil.submit(1, id="1")
 app.recover()
@@ -68,17 +88,8 @@ with app.override(":memory:", concurrency=1), transaction.atomic():
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
-    Path("shop").mkdir()
-    Path("shop/__init__.py").touch()
-    Path("shop/jobs.py").write_text(JOBS)
+    django_project.write({"shop/jobs.py": JOBS})
     configure({"LOCATION": "shop.journal"})
-
-
-def configure(setting: object, database: object = None) -> None:
-    databases = {"default": database or {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
-    Path("settings.py").write_text(
-        f"INSTALLED_APPS = ['journal.contrib.django', 'shop']\nJOURNAL = {setting}\nDATABASES = {databases}"
-    )
 
 
 def run(program: str, status: int = 0) -> str:
@@ -89,9 +100,7 @@ from django.db import transaction
 from journal.contrib.django import submit
 from shop.jobs import *
 """
-    done = subprocess.run([sys.executable, "-c", setup + program], capture_output=True, text=True, check=False)
-    assert done.returncode == status, done.stderr
-    return done.stderr if status else done.stdout
+    return django_project.run(sys.executable, "-c", setup + program, status=status)
 
 
 def submitted(app: App, location: str) -> list[str]:
@@ -106,13 +115,27 @@ def test_local_journal_submits_after_the_commit(app: App) -> None:
 
 
 def test_postgres_journal_submits_with_the_commit(app: App, postgres_server: str, postgres_url: str) -> None:
-    from psycopg.conninfo import conninfo_to_dict
-
-    options = conninfo_to_dict(postgres_server)
-    database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
-    configure({"LOCATION": postgres_url}, database)
+    configure({"LOCATION": postgres_url}, postgres_database(postgres_server))
     run(TRANSACTIONS)
     assert submitted(app, postgres_url) == ["autocommit", "committed", "crashed"]
+
+
+def test_refused_submission_rolls_the_transaction_back() -> None:
+    django_project.write({"shop/models.py": MODELS})
+    assert run(REFUSALS).splitlines() == ["InvalidOperationError 0", "IdentityConflictError 0", "ValueError 0"]
+
+
+def test_operation_is_submitted_as_it_was_at_the_call() -> None:
+    program = """
+keep = app.handler(name="keep")(lambda operation: operation)
+with transaction.atomic():
+    job = submit(keep, operation := [1], id="now")
+    later = submit(keep, operation, id="later", delay=3600)
+    operation.append(2)
+app.recover()
+print(job.result(0), later.info().reason)
+"""
+    assert run(program) == "[1] delay\n"
 
 
 def test_connections_close_after_jobs_and_lookups_except_in_a_transaction() -> None:

@@ -410,7 +410,7 @@ def test_failed_or_expired_token_denies_the_call(app: App, clock: ManualClock, r
 
 @pytest.mark.parametrize("token", ["approval", "unknown:1:secret"])
 def test_foreign_token_is_rejected(app: App, token: str) -> None:
-    with pytest.raises(ValueError, match="token"):
+    with pytest.raises(ValueError, match=r"malformed|unknown handler"):
         asyncio.run(resolve_external_event(app, token, True))
 
 
