@@ -28,10 +28,12 @@ TMPFS_FREE_BYTES_MIN = 2**30
 OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
+    "django 6",
     "network file system",
     "pid namespaces",
     "root",
     "strace",
+    "temporal",
 }
 
 

@@ -1,5 +1,8 @@
 """The application's configuration."""
 
+import importlib
+
+import django
 from django.apps import AppConfig
 from django.utils.module_loading import autodiscover_modules
 
@@ -16,3 +19,5 @@ class JournalConfig(AppConfig):
         """Check the settings, and import the `jobs` module of each installed application."""
         get_app()
         autodiscover_modules("jobs")
+        if django.VERSION >= (6,):
+            importlib.import_module("django.tasks").task_backends.all()  # A `JournalBackend` declares its handlers.

@@ -6,7 +6,7 @@ import signal
 import time
 from typing import Any
 
-from django.core.management.base import BaseCommand
+from django.core.management.base import BaseCommand, CommandError
 
 from journal.contrib.django import get_app
 
@@ -20,19 +20,31 @@ class Command(BaseCommand):
         """Declare the options."""
         parser.add_argument("--once", action="store_true", help="Exit when no work is due.")
         parser.add_argument(
+            "--handler", action="append", metavar="NAME", help="Run only this handler's jobs. May be repeated."
+        )
+        parser.add_argument("--concurrency", type=int, metavar="N", help="Run N jobs at once.")
+        parser.add_argument(
             "--shutdown-timeout", type=float, default=30, help="Seconds to wait for running effects on exit."
         )
 
-    def handle(self, *, once: bool, shutdown_timeout: float, **options: Any) -> None:
+    def handle(
+        self, *, once: bool, handler: list[str] | None, concurrency: int | None, shutdown_timeout: float, **options: Any
+    ) -> None:
         """Run the jobs."""
         app = get_app()
+        if once and (handler or concurrency):
+            raise CommandError("--once runs all due jobs; omit --handler and --concurrency")
         if once:
             done = app.recover()
             self.stdout.write(f"{done.completed} completed, {done.waiting} waiting, {done.parked} parked")
             return
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-        with app.worker(shutdown_timeout), contextlib.suppress(KeyboardInterrupt):
-            self.stdout.write(f"running the jobs in {app.journal.path}; press Ctrl+C to stop")
+        with contextlib.ExitStack() as stack, contextlib.suppress(KeyboardInterrupt):
+            try:
+                stack.enter_context(app.worker(shutdown_timeout, handlers=handler, concurrency=concurrency))
+            except ValueError as error:
+                raise CommandError(error) from error
+            self.stdout.write("running the jobs; press Ctrl+C to stop")  # `app.journal` would fail in an outage.
             self.stdout.flush()
             while True:
                 time.sleep(1)
