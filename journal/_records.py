@@ -606,6 +606,7 @@ class OutboxRow(Stored, frozen=True):
 
     `Handler.submit` adds the end of a delay as `not_before`, and the `labels` of its `handler`. If `event` is set, the
     entry is not an operation, but a value with that name and `event_id` for the job of `handler` and `op_id`.
+    `trace` is the W3C `traceparent` of the code that enqueued it, if its logger supplied one.
     """
 
     stream: str
@@ -619,6 +620,7 @@ class OutboxRow(Stored, frozen=True):
     labels: Labels = ()
     event: str | None = None
     event_id: str | None = None
+    trace: str = ""
 
 
 class MoveRow(Stored, frozen=True):

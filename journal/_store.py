@@ -190,6 +190,7 @@ class Write(msgspec.Struct, gc=False):
             again, a write that opens an intent results in a `Conflict`.
         basis: The states that the reads behind this write saw. If a crash or a failover has removed one of them from
             the log, the result is a `Conflict`.
+        traces: If the operations come from the outbox, the `trace` of each entry by op_id. It is only logged.
     """
 
     guards: dict[bytes, int] = {}
@@ -200,6 +201,7 @@ class Write(msgspec.Struct, gc=False):
     answer: Any = None
     incarnation: str = ""
     basis: Basis | None = None
+    traces: dict[str, str] | None = None
 
 
 class Decision(msgspec.Struct, frozen=True):

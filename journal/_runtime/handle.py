@@ -12,6 +12,8 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol, TypeVar
 
+import msgspec
+
 from journal import _records, _store
 from journal._codec.keys import encode_key
 from journal._codec.payloads import Codec
@@ -229,13 +231,16 @@ class Handle:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert
-        return [insert(self.store, connection, _store.encode(entry)) for entry in entries]
+        return [insert(self.store, connection, self._encode_entry(entry)) for entry in entries]
 
     async def enqueue_async(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
         """Act like `enqueue` on an asyncio connection."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert_async
-        return [await insert(self.store, connection, _store.encode(entry)) for entry in entries]
+        return [await insert(self.store, connection, self._encode_entry(entry)) for entry in entries]
+
+    def _encode_entry(self, entry: _records.OutboxRow) -> bytes:
+        return _store.encode(msgspec.structs.replace(entry, trace=self.log.current_trace()))
 
     def _check_outbox(self, connection: Any) -> None:
         self.check()

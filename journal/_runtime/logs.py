@@ -38,6 +38,14 @@ class EventLog:
         self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, logging.Logger) else bool
         self._logger = structured(logger)
         self._journal_id = journal_id
+        self._traceparent = getattr(logger, "_journal_traceparent", None)
+
+    def current_trace(self) -> str:
+        """Return the W3C `traceparent` of the caller, if the logger is an `OpenTelemetryLogger` that traces jobs."""
+        with contextlib.suppress(Exception):
+            if self._traceparent is not None and isinstance(trace := self._traceparent(), str):
+                return trace
+        return ""
 
     def emit(self, level: str, event: str, **fields: Any) -> None:
         """Log an event, omitting fields that are `None`."""
@@ -68,6 +76,8 @@ class EventLog:
             level, event, fields = _describe(record, sequence, milliseconds(seconds))
             if type(record) is _records.OperationRecord:
                 sequence += 1
+                if receipt.write.traces is not None:
+                    fields.update(via="outbox", traceparent=receipt.write.traces[record.op_id] or None)
             self.emit(level, event, position=receipt.position + index, **fields, kind=_records.kind_of(record))
 
     def failed(self, error: BaseException) -> None:

@@ -16,6 +16,7 @@ from journal import App, JobInfo
 
 try:
     from opentelemetry import context, metrics, trace
+    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
         "journal.contrib.opentelemetry requires opentelemetry-api; "
@@ -33,6 +34,7 @@ _OUTCOMES: Final = {
     "effect_unresolved": "unresolved",
     "effect_reused": "reused",
 }
+_PROPAGATOR: Final = TraceContextTextMapPropagator()
 _ERRORS: Final = ("failed", "unresolved")
 _ATTRIBUTES: Final = {
     "journal_id": "journal.id",
@@ -124,8 +126,18 @@ class OpenTelemetryLogger:
         parent = trace.SpanContext(int.from_bytes(seed[:16]), int.from_bytes(seed[16:24]), True, flags)
         return trace.set_span_in_context(trace.NonRecordingSpan(parent))
 
+    def _journal_traceparent(self) -> str:
+        """Return the current span's identity, which the journal keeps with an entry in the outbox."""
+        carrier: dict[str, str] = {}
+        if self._sample_rate is not None:
+            _PROPAGATOR.inject(carrier)
+        return carrier.get("traceparent", "")
+
     def _trace_submit(self, fields: dict[str, Any]) -> None:
-        caller = trace.get_current_span().get_span_context()
+        origin = None
+        if fields.get("via") == "outbox":  # The current span, if any, only happens to be draining the outbox.
+            origin = _PROPAGATOR.extract({"traceparent": fields.get("traceparent", "")}, context.Context())
+        caller = trace.get_current_span(origin).get_span_context()
         self._tracer.start_span(
             "journal.submit",
             self._parent(fields["journal_id"], fields["position"]),

@@ -186,7 +186,8 @@ def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _st
         if [(row.key, entry_of(row)) for row in reader.get(keys) if row] != entries:
             raise _TakenError
         write = request.decide(reader, cache) if isinstance(request, _store.Decision) else request
-        return replace(write, rows=[*write.rows, *((key, None) for key in keys)])
+        traces = {entry.op_id: entry.trace for _, entry in entries}
+        return replace(write, rows=[*write.rows, *((key, None) for key in keys)], traces=traces)
 
     return _store.Decision(decide)
 

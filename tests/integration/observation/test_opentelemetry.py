@@ -1,6 +1,7 @@
 """Tests of `OpenTelemetryLogger` with the real SDK."""
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ import journal
 from journal import Accepted, EffectUnresolvedError
 from journal.contrib.opentelemetry import OpenTelemetryLogger
 from tests.support.mailer import Mailer
+from tests.support.postgres import connect
 
 
 class Telemetry:
@@ -201,3 +203,19 @@ def test_one_trace_follows_a_job_across_a_restart(tmp_path: Path, telemetry: Tel
     names = [span.name for span in telemetry.spans if span.context.trace_id == submit.context.trace_id]
     assert names == ["journal.submit", "journal.job", "journal.effect", "journal.job"]
     assert submit.links[0].context == request.get_span_context()
+
+
+def test_job_from_the_outbox_links_to_the_span_that_submitted_it(postgres_url: str, telemetry: Telemetry) -> None:
+    logger, tracer = telemetry.logger(), telemetry.tracers.get_tracer("web")
+    with contextlib.closing(journal.App(postgres_url, logger=logger)) as app:
+        logger.trace_jobs(app)
+        fulfil = app.handler(name="fulfil")(lambda order: order)
+        with connect(postgres_url) as connection:
+            with tracer.start_as_current_span("request") as request:
+                fulfil.submit(1, id="traced", connection=connection)
+            untraced = fulfil.submit(2, id="untraced", connection=connection)
+        with tracer.start_as_current_span("another request"):
+            untraced.info()  # This drains the outbox.
+
+    links = [[link.context.span_id for link in span.links] for span in telemetry.spans if span.name == "journal.submit"]
+    assert links == [[request.get_span_context().span_id], []]
