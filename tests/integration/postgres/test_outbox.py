@@ -150,7 +150,7 @@ def test_invalid_submission_enqueues_nothing(double: Any, postgres_url: str) -> 
             double.submit(Order(1), id="a", connection=connection)
         with connection.transaction(), pytest.raises(journal.InvalidOperationError):
             double.submit("no order", id="a", connection=connection)
-        connection.execute("UPDATE header SET journal_id = 'another'")
         with pytest.raises(connection.DatabaseError, match="does not hold journal"), connection.transaction():
+            connection.execute("UPDATE header SET journal_id = 'another'")  # Only this connection sees another journal.
             double.submit(Order(1), id="a", connection=connection)
     assert sql(postgres_url, "SELECT FROM outbox") == []
