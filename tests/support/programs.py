@@ -13,9 +13,9 @@ def django_6_python() -> str:
     """Return a Python that has Django 6, psycopg and this library's dependencies."""
     if python := os.environ.get("JOURNAL_TEST_DJANGO_PYTHON"):
         return python
-    if int(metadata.version("django").partition(".")[0]) >= 6:
-        return sys.executable
-    _missing("Django 6 is not installed; set JOURNAL_TEST_DJANGO_PYTHON to a Python that has it")
+    if int(metadata.version("django").partition(".")[0]) < 6:
+        _missing("Django 6 is not installed; set JOURNAL_TEST_DJANGO_PYTHON to a Python that has it")
+    return sys.executable
 
 
 def temporal() -> str:

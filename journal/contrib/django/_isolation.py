@@ -89,7 +89,7 @@ def _is_test_command() -> bool:
 
 @functools.cache
 def _empty_after_each_test(app: ProjectApp) -> None:
-    """Tests reuse primary keys, and so job IDs. Django has no signal for the end of a test."""
+    """Extend each test's teardown, for which Django has no signal. Tests reuse primary keys, and so job IDs."""
     from django.test import SimpleTestCase  # noqa: PLC0415 - only in tests
 
     post_teardown = SimpleTestCase._post_teardown  # noqa: SLF001 - pytest-django calls it too

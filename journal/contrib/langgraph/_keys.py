@@ -47,5 +47,5 @@ def _origin(settings: dict[str, Any], call_id: str) -> str | int:
         messages = state[channel] if isinstance(state[channel], list | tuple) else [state[channel]]
         for index, message in reversed(list(enumerate(messages))):
             if isinstance(message, AIMessage) and any(call["id"] == call_id for call in message.tool_calls):
-                return message.id or index
+                return str(message.id) if message.id else index
     return str(settings["checkpoint_ns"])

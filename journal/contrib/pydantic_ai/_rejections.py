@@ -51,7 +51,7 @@ def is_model_error(error: BaseException) -> bool:
 def rebuild(failure: EffectFailedError) -> Exception:
     """Return the model's error for a step that raised `ModelRejectedError`. It parks the job unless it is caught."""
     lines = failure.reason.partition(": ")[2].split("\n")
-    members = [_parse(line) for line in lines]
+    members: list[Exception] = [mark_misuse(_parse(line)) for line in lines]
     if len(members) == 1:
         return members[0]
     group: Exception = exceptions.FallbackExceptionGroup("All models from FallbackModel failed", members)
@@ -78,21 +78,19 @@ def _describe(error: Any) -> str:
     return f"{json.dumps({'kind': kind, **fields})} {json.dumps(detail, default=str, skipkeys=True)}"
 
 
-def _parse(line: str) -> Exception:
+def _parse(line: str) -> Any:
     """Rebuild one error. Masking and truncation may have left invalid JSON, which is then kept as text."""
     try:
         fields, end = json.JSONDecoder().raw_decode(line)
         name = fields.pop("kind")
     except (ValueError, KeyError, AttributeError):
-        return mark_misuse(exceptions.ModelRequestRejectedError("", line))
+        return exceptions.ModelRequestRejectedError("", line)
     detail = line[end + 1 :]
     with contextlib.suppress(ValueError):
         detail = json.loads(detail)
     kind = next((kind for kind in _KINDS if kind.__name__ == name), None)
     if "status_code" in fields:
-        error = exceptions.ModelHTTPError.for_category(kind, body=detail, **fields)
-    elif kind is exceptions.ContentFilterError:
-        error = exceptions.ContentFilterError(detail)
-    else:
-        error = (kind or exceptions.ModelRequestRejectedError)(message=detail, **fields)
-    return mark_misuse(error)
+        return exceptions.ModelHTTPError.for_category(kind, body=detail, **fields)
+    if name == "ContentFilterError":
+        return exceptions.ContentFilterError(detail)
+    return (kind or exceptions.ModelRequestRejectedError)(message=detail, **fields)

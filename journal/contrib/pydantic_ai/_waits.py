@@ -106,7 +106,7 @@ def _to_json(payload: Any) -> Any:
 
 def _parse(token: str) -> tuple[str, str, str]:
     """Return the handler, the job's ID and the name of the wait."""
-    parts = token.split(":") if isinstance(token, str) else []
+    parts = str(token).split(":")
     if len(parts) != 3:
         raise ValueError("the token is malformed; pass the one that a run with JournalDurability handed out")
     handler, job_id, secret = map(unquote, parts)

@@ -20,7 +20,7 @@ from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.toolsets import DynamicToolset
 
-from journal import App, Job
+from journal import App, Job, NotPerformed
 from journal.admin import Admin
 from journal.contrib.pydantic_ai import JournalDurability
 from journal.testing import ManualClock, fast_forward
@@ -66,7 +66,12 @@ def submit(app: App, toolset: Any, **options: Any) -> Job[str]:
 
 
 def check_one_refund(app: App, clock: ManualClock, bank: Path, toolset: Any) -> None:
-    job = submit(app, toolset, reconcile={"refund": lambda ctx, order: f"found {bank.read_text().strip()}"})
+    def find_refund(ctx: Any, order: int) -> str:
+        if not bank.read_text():  # On a slow machine, the request can time out before the tool starts.
+            raise NotPerformed("no such refund")
+        return f"found {bank.read_text().strip()}"
+
+    job = submit(app, toolset, reconcile={"refund": find_refund})
     fast_forward(app, clock)
     assert (job.result(0), bank.read_text().split()) == ("found re_7", ["re_7"])
 
