@@ -107,6 +107,18 @@ def check_output(block: Block, expected: str, actual: str) -> None:
         sys.exit(f"{block}: expected\n{expected}\ngot:\n{actual}")
 
 
+def write_files(page: pathlib.Path) -> None:
+    """Write the files of `page` to the working directory, without running anything."""
+    for block in read_blocks(page):
+        if block.language == "python" and block.title:
+            _write_file(block)
+
+
+def _write_file(block: Block) -> None:
+    pathlib.Path(block.title).parent.mkdir(exist_ok=True)
+    pathlib.Path(block.title).write_text(block.text, encoding="utf-8")
+
+
 def run_page(page: pathlib.Path) -> None:
     """Run the blocks of `page` in the working directory."""
     sys.path.insert(0, "")  # Let blocks import files that earlier blocks wrote.
@@ -121,8 +133,7 @@ def run_page(page: pathlib.Path) -> None:
         if block.no_run:
             continue
         if block.language == "python" and block.title:
-            pathlib.Path(block.title).parent.mkdir(exist_ok=True)
-            pathlib.Path(block.title).write_text(block.text, encoding="utf-8")
+            _write_file(block)
         elif block.language == "python":
             # Pad the source so that tracebacks show line numbers in the page.
             source = "\n" * block.line + block.text

@@ -1,0 +1,114 @@
+"""The examples of docs/how-to/engines.md, with a SIGKILL right after the first mail."""
+
+import contextlib
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from journal.testing import FakeRecipient
+from tests.integration.docs.pages import ROOT, write_files
+from tests.support.platforms import needs_signals
+from tests.support.postgres import free_port
+from tests.support.programs import temporal
+
+pytestmark = [needs_signals, pytest.mark.parametrize("has_effect, mails", [(False, 2), (True, 1)])]
+
+FATAL_MAILER = """
+import os, pathlib, signal
+
+deliver = mailer.deliver
+
+def deliver_and_die(key):
+    receipt = deliver(key)
+    if not os.path.exists("killed"):
+        pathlib.Path("killed").touch()
+        os.kill(os.getpid(), signal.SIGKILL)
+    return receipt
+
+mailer.deliver = deliver_and_die
+"""
+WITHOUT_EFFECT = "send_receipt = send_receipt.__wrapped__\n"
+CELERY_SETTINGS = """
+import pathlib
+from celery.signals import task_success
+
+celery.conf.broker_url = "filesystem://"
+celery.conf.broker_transport_options = dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], "queue")
+celery.conf.worker_lost_wait = 1
+task_success.connect(lambda **_: pathlib.Path("done").touch(), weak=False)
+
+if __name__ == "__main__":
+    confirm.delay(7)
+    celery.worker_main(["--quiet", "worker", "--concurrency", "1"])
+"""
+
+
+@pytest.fixture(autouse=True)
+def example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_effect: bool) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "docs" / "how-to" / "engines.md")
+    extend("mail.py", FATAL_MAILER if has_effect else FATAL_MAILER + WITHOUT_EFFECT)
+
+
+def extend(name: str, text: str) -> None:
+    Path(name).write_text(Path(name).read_text() + text)
+
+
+def count_mails() -> int:
+    return FakeRecipient("mail.db").deliveries()["receipt-7"]
+
+
+@contextlib.contextmanager
+def running(command: list[str], until: Callable[[], bool]) -> Iterator[None]:
+    """Start a process, and enter the block once a condition holds."""
+    with Path("output").open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
+        try:
+            deadline = time.monotonic() + 120
+            while not until():
+                assert process.poll() is None, Path("output").read_text()
+                assert time.monotonic() < deadline, Path("output").read_text()
+                time.sleep(0.1)
+            yield
+        finally:
+            process.terminate()
+
+
+def run_until_killed_and_again(script: str) -> None:
+    for status in (-9, 0):
+        done = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=120, check=False)
+        assert done.returncode == status, done.stderr
+
+
+def test_celery(mails: int) -> None:
+    Path("queue").mkdir()
+    extend("with_celery.py", CELERY_SETTINGS)
+    with running([sys.executable, "with_celery.py"], until=Path("done").exists):
+        assert Path("killed").exists()
+    assert count_mails() == mails
+
+
+def test_dbos(mails: int) -> None:
+    run_until_killed_and_again("with_dbos.py")
+    assert count_mails() == mails
+
+
+@pytest.mark.needs("temporal")
+def test_temporal(mails: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    port = free_port()
+    monkeypatch.setenv("TEMPORAL_ADDRESS", f"127.0.0.1:{port}")
+    script = Path("with_temporal.py")  # Temporal notices the kill only through this timeout.
+    script.write_text(script.read_text().replace("timedelta(seconds=60)", "timedelta(seconds=6)"))
+
+    def is_ready() -> bool:
+        command = [temporal(), "operator", "namespace", "describe", "--namespace", "default"]
+        return "Temporal Server" in Path("output").read_text() and not subprocess.call(
+            command, stdout=subprocess.DEVNULL
+        )
+
+    with running([temporal(), "server", "start-dev", "--headless", "--port", str(port)], until=is_ready):
+        run_until_killed_and_again("with_temporal.py")
+    assert count_mails() == mails
