@@ -79,13 +79,16 @@ nav:
       - how-to/payments.md
       - how-to/email.md
       - how-to/queues.md
+      - how-to/engines.md
       - how-to/django.md
+      - how-to/django-tasks.md
       - how-to/agents.md
       - how-to/langgraph.md
       - how-to/outbox.md
       - how-to/move.md
       - how-to/deploy.md
       - how-to/postgres.md
+      - how-to/split.md
       - how-to/operate.md
       - how-to/ui.md
       - how-to/observe.md

@@ -88,6 +88,7 @@ def test_every_public_name_is_in_the_reference() -> None:
 def test_reference_documents_only_public_names() -> None:
     names = {name for name in DOCUMENTED if name.startswith("journal.")}
     exported = {f"{module.__name__}.{name}" for module in MODULES for name in module.__all__}
+    exported.add("journal.contrib.django.tasks.JournalBackend")  # Importing it needs Django 6.
 
     assert names - exported - journal_methods() == set()
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.docs import pages
 from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands
+from tests.support.programs import django_6_python
 
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
 RUNNABLE = {"python", "console"}
@@ -20,26 +21,33 @@ PAGES_TO_RUN = [
 ]
 
 
-def needs_postgres(page: pathlib.Path) -> bool:
-    return any("DATABASE_URL" in block.text for block in read_blocks(page) if block.language in RUNNABLE)
+def uses(page: pathlib.Path, text: str) -> bool:
+    return any(text in block.text for block in read_blocks(page) if block.language in RUNNABLE)
+
+
+def marks_for(page: pathlib.Path) -> list[pytest.MarkDecorator]:
+    marks = {"DATABASE_URL": pytest.mark.postgres, "django.tasks": pytest.mark.needs("django 6")}
+    return [mark for text, mark in marks.items() if uses(page, text)]
 
 
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(page, marks=[pytest.mark.postgres] * needs_postgres(page)) for page in PAGES_TO_RUN],
+    [pytest.param(page, marks=marks_for(page)) for page in PAGES_TO_RUN],
     ids=lambda page: str(page.relative_to(ROOT)),
 )
 def test_page_examples_print_documented_output(
     tmp_path: pathlib.Path, page: pathlib.Path, request: pytest.FixtureRequest
 ) -> None:
-    url = request.getfixturevalue("new_cluster")().url if needs_postgres(page) else ""
-    bin_directory = pathlib.Path(sys.executable).parent
+    variables = [name for name in ("DATABASE_URL", "SECOND_DATABASE_URL") if uses(page, name)]
+    urls = {name: request.getfixturevalue("new_cluster")().url for name in variables}
+    python = django_6_python() if uses(page, "django.tasks") else sys.executable
+    bin_directory = pathlib.Path(python).parent
     path = os.pathsep.join([str(bin_directory), os.environ["PATH"]])
 
     done = subprocess.run(
-        [sys.executable, "-W", "error", pages.__file__, page],
+        [python, "-W", "error", pages.__file__, page],
         cwd=tmp_path,
-        env=os.environ | {"PATH": path, "DATABASE_URL": url, "COLUMNS": "100", "NO_COLOR": "1"},
+        env=os.environ | urls | {"PATH": path, "COLUMNS": "100", "NO_COLOR": "1"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
