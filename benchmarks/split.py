@@ -20,12 +20,17 @@ from benchmarks.workloads import send
 from tests.support.postgres import connect, programs, sql, with_schema
 
 WORKERS = 4
-STRETCH_SECONDS = 0.005
+STRETCHES_MS = (0, 5, 20)
 SAMPLE_SECONDS = 0.05
-_STRETCH = f"""
-CREATE OR REPLACE FUNCTION public.stretch() RETURNS trigger LANGUAGE plpgsql
-AS 'BEGIN PERFORM pg_sleep({STRETCH_SECONDS}); RETURN NULL; END';
-CREATE TRIGGER stretch AFTER INSERT ON log FOR EACH STATEMENT EXECUTE FUNCTION public.stretch()
+# A commit can insert several times, so a setting that lasts for the transaction limits it to one sleep.
+_STRETCH = """
+CREATE OR REPLACE FUNCTION public.stretch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF current_setting('benchmark.slept', true) IS DISTINCT FROM 'yes' THEN
+        PERFORM set_config('benchmark.slept', 'yes', true), pg_sleep({milliseconds} / 1000.0);
+    END IF;
+    RETURN NULL;
+END $$;
+CREATE OR REPLACE TRIGGER stretch AFTER INSERT ON log FOR EACH STATEMENT EXECUTE FUNCTION public.stretch()
 """
 _IS_WAITING = "SELECT count(*) > 0 FROM pg_locks WHERE relation = 'writer_lock'::regclass AND NOT granted"
 _ids = itertools.count()
@@ -74,18 +79,20 @@ class _Case:
 
 
 def _rows(options: measure.Options, pools: list[Pool], urls: list[str]) -> Iterator[list[str]]:
-    jobs = 2 if options.quick else 150
-    for label in ("As it is", f"{STRETCH_SECONDS * 1000:g} ms longer"):
+    jobs = 2 if options.quick else 100
+    for milliseconds in STRETCHES_MS[:2] if options.quick else STRETCHES_MS:
+        label = f"{milliseconds} ms longer" if milliseconds else "As it is"
+        if milliseconds:
+            for url in urls:
+                sql(url, _STRETCH.format(milliseconds=milliseconds))
         one, four = _Case(pools, urls[:1] * WORKERS, jobs), _Case(pools, urls[1:], jobs)
         cases = {"one": one.rate, "four": four.rate}
-        measure.in_rounds(cases, 0)  # warm-up
-        one.waits.clear()
+        if not milliseconds:
+            measure.in_rounds(cases, 0)  # The workers open their journals.
+            one.waits.clear()
         rates = measure.in_rounds(cases, options.duration(30))
         ratio = measure.spread(measure.ratios(rates["four"], rates["one"]), ".2f")
         yield [label, f"{median(rates['one']):,.0f}", f"{median(rates['four']):,.0f}", ratio, f"{mean(one.waits):.0%}"]
-        if label == "As it is":
-            for url in urls:
-                sql(url, _STRETCH)
 
 
 def run(options: measure.Options) -> None:
@@ -99,8 +106,9 @@ def run(options: measure.Options) -> None:
         for url in urls:
             stack.enter_context(closing(_service(url)[0]))
         pools = [stack.enter_context(context.Pool(1)) for _ in range(WORKERS)]
+        header = ["Time under the lock", "Jobs per second, one journal", "Four journals"]
         measure.print_table(
-            f"Jobs per second of {WORKERS} workers, on one server. {measure.flush_time(options.disk)}",
-            ["Time under the lock", "One journal", "Four journals", measure.RATIO_COLUMNS[0], "Waiting on one journal"],
+            f"{WORKERS} workers on one server. {measure.flush_time(options.disk)}",
+            [*header, measure.RATIO_COLUMNS[0], "Waiting on one journal"],
             list(_rows(options, pools, urls)),
         )
