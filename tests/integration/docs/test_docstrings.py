@@ -17,7 +17,7 @@ MODULES = [
         package.__name__,
         *(found.name for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")),
     ]
-    if not name.endswith("__main__")
+    if not name.endswith("__main__") and name != "journal.contrib.django.tasks"  # It needs Django 6.
 ]
 
 
