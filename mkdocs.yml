@@ -58,41 +58,51 @@ markdown_extensions:
           class: mermaid
           format: !!python/name:pymdownx.superfences.fence_code_format
 nav:
-  - Overview: index.md
-  - Tutorial:
-      - tutorial/index.md
+  - Overview:
+      - index.md
+      - crash-gap.md
+      - guarantees.md
+      - comparison.md
+      - glossary.md
+  - Writing jobs:
+      - jobs/index.md
+      - jobs/effects.md
+      - jobs/reconcile.md
+      - jobs/failures.md
+      - jobs/waits.md
+      - jobs/ordering.md
+      - jobs/asyncio.md
+      - jobs/types.md
+      - jobs/test.md
+  - Integrations:
+      - integrations/web.md
+      - integrations/outbox.md
+      - integrations/payments.md
+      - integrations/email.md
+      - integrations/queues.md
+      - integrations/django.md
+      - integrations/agents.md
+      - integrations/langgraph.md
+      - integrations/move.md
       - examples/shop/index.md
-  - How-to:
-      - how-to/index.md
-      - how-to/failures.md
-      - how-to/waits.md
-      - how-to/ordering.md
-      - how-to/reconcile.md
-      - how-to/keys.md
-      - how-to/recover.md
-      - how-to/uncertain.md
-      - how-to/state.md
-      - how-to/types.md
-      - how-to/test.md
-      - how-to/web.md
-      - how-to/asyncio.md
-      - how-to/payments.md
-      - how-to/email.md
-      - how-to/queues.md
-      - how-to/django.md
-      - how-to/agents.md
-      - how-to/langgraph.md
-      - how-to/outbox.md
-      - how-to/move.md
-      - how-to/deploy.md
-      - how-to/postgres.md
-      - how-to/operate.md
-      - how-to/ui.md
-      - how-to/observe.md
-      - how-to/back-up.md
-      - how-to/compact.md
-      - how-to/storage-errors.md
-      - how-to/upgrade.md
+  - Running in production:
+      - production/deploy.md
+      - production/postgres.md
+      - production/stores.md
+      - production/operate.md
+      - production/ui.md
+      - production/observe.md
+      - production/back-up.md
+      - production/storage-errors.md
+      - production/performance.md
+      - production/platforms.md
+      - production/upgrade.md
+  - The event journal:
+      - event-journal/effects.md
+      - event-journal/recover.md
+      - event-journal/state.md
+      - event-journal/compact.md
+      - event-journal/concurrency.md
   - Reference:
       - reference/index.md
       - reference/app.md
@@ -110,20 +120,10 @@ nav:
       - reference/testing.md
       - reference/cli.md
       - reference/sql.md
-  - Explanation:
-      - explanation/index.md
-      - explanation/crash-gap.md
-      - explanation/guarantees.md
-      - explanation/claims.md
-      - explanation/concurrency.md
-      - explanation/platforms.md
-      - explanation/postgres.md
-      - explanation/comparison.md
-      - explanation/performance.md
   - Internals:
       - internals/index.md
       - internals/tour.md
       - internals/format.md
       - internals/states.md
       - internals/crashes.md
-      - internals/glossary.md
+      - internals/claims.md
