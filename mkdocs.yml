@@ -11,8 +11,8 @@ theme:
   font: false
   features:
     - content.code.copy
-    - navigation.sections
-    - navigation.indexes
+    - navigation.footer
+    - navigation.tabs
     - toc.follow
 validation:
   links:
@@ -60,35 +60,40 @@ markdown_extensions:
 nav:
   - Overview:
       - index.md
-      - crash-gap.md
       - guarantees.md
       - comparison.md
       - glossary.md
   - Writing jobs:
-      - jobs/index.md
+      - Tutorial: jobs/index.md
       - jobs/effects.md
       - jobs/reconcile.md
+      - jobs/replay.md
       - jobs/failures.md
+      - jobs/submit.md
       - jobs/waits.md
+      - jobs/children.md
+      - jobs/schedules.md
       - jobs/ordering.md
+      - jobs/limits.md
       - jobs/asyncio.md
       - jobs/types.md
       - jobs/test.md
+      - jobs/recipes.md
   - Integrations:
       - integrations/web.md
+      - integrations/django.md
       - integrations/outbox.md
       - integrations/payments.md
       - integrations/email.md
       - integrations/queues.md
-      - integrations/django.md
       - integrations/agents.md
       - integrations/langgraph.md
-      - integrations/move.md
       - examples/shop/index.md
   - Running in production:
       - production/deploy.md
       - production/postgres.md
       - production/stores.md
+      - production/security.md
       - production/operate.md
       - production/ui.md
       - production/observe.md
@@ -98,11 +103,13 @@ nav:
       - production/platforms.md
       - production/upgrade.md
   - The event journal:
+      - Tutorial: event-journal/index.md
       - event-journal/effects.md
       - event-journal/recover.md
       - event-journal/state.md
       - event-journal/compact.md
       - event-journal/concurrency.md
+      - event-journal/move.md
   - Reference:
       - reference/index.md
       - reference/app.md

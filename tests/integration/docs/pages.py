@@ -30,7 +30,9 @@ PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",
     ROOT / "CHANGELOG.md",
+    ROOT / "benchmarks" / "README.md",
     ROOT / "tests" / "README.md",
+    ROOT / "tests" / "regressions.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 COMMAND_SECONDS_MAX = 120

@@ -80,6 +80,16 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
     assert missing == []
 
 
+def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
+    found = {
+        (page.name, term)
+        for page in (ROOT / "docs" / "jobs").glob("*.md")
+        for term in re.findall(r"\b(?:epoch|position|cursor|owner)s?\b", page.read_text(encoding="utf-8").lower())
+    }
+
+    assert found == set()
+
+
 def commands() -> list[str]:
     """Return every `journal ...` command line that a page shows."""
     found = []

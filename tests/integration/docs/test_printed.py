@@ -1,4 +1,4 @@
-"""Check the generated pages. To update them, run `docs/commands.py` and `docs/diagrams.py`."""
+"""Check the generated pages. To update them, run `docs/commands.py`, `docs/diagrams.py` and `docs/charts.py`."""
 
 import importlib.util
 from typing import Any
@@ -24,6 +24,12 @@ def test_generated_page_is_up_to_date(name: str) -> None:
     page = printer.PAGE.read_text(encoding="utf-8")
 
     assert printer.renew(page) == page
+
+
+def test_chart_is_up_to_date() -> None:
+    charts = script("charts")
+
+    assert charts.render(charts.RESULTS.read_text(encoding="utf-8")) == charts.CHART.read_text(encoding="utf-8")
 
 
 def test_every_command_is_documented_and_has_help() -> None:
