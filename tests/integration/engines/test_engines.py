@@ -1,4 +1,4 @@
-"""The examples of docs/how-to/engines.md, with a SIGKILL right after the first mail."""
+"""The examples of docs/integrations/engines.md, with a SIGKILL right after the first mail."""
 
 import contextlib
 import subprocess
@@ -50,7 +50,7 @@ if __name__ == "__main__":
 @pytest.fixture(autouse=True)
 def example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_effect: bool) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs" / "how-to" / "engines.md")
+    write_files(ROOT / "docs" / "integrations" / "engines.md")
     extend("mail.py", FATAL_MAILER if has_effect else FATAL_MAILER + WITHOUT_EFFECT)
 
 
