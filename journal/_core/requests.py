@@ -78,11 +78,15 @@ class Together(msgspec.Struct, frozen=True):
 
 
 class Run(msgspec.Struct, frozen=True, gc=False):
-    """Call an effect's `run` or a step's `body`. Cancelling the caller cancels a coroutine only if `may_cancel()`."""
+    """Call an effect's `run` or a step's `body`. Cancelling the caller cancels a coroutine only if `may_cancel()`.
+
+    `deadline` is the end of an effect's `run_timeout`, by `Context.monotonic`.
+    """
 
     function: Callable[[], Any]
     intent: EffectEntry | None = None
     may_cancel: Callable[[], bool] | None = None
+    deadline: float | None = None
 
 
 class Reconcile(msgspec.Struct, frozen=True):

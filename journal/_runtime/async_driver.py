@@ -17,7 +17,6 @@ from typing import Any, Final, TypeVar
 from journal._core import requests
 from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, Steps
 from journal._core.validation import is_coroutine_function
-from journal._records import EffectEntry
 from journal._runtime.attempts import AsyncSignal
 from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.group_commit import LoopCommits
@@ -193,7 +192,7 @@ class AsyncDriver(Driver, kw_only=True):
                             raise asyncio.CancelledError
                         started, self.may_cancel = time.perf_counter(), request.may_cancel
                         try:
-                            answer = await self._call(request.intent, request.function, self._wait_for_thread)
+                            answer = await self._call(request, request.function, self._wait_for_thread)
                         finally:
                             self.may_cancel = None
                             self.elapsed, self.has_result = time.perf_counter() - started, True
@@ -279,7 +278,7 @@ class AsyncDriver(Driver, kw_only=True):
             case requests.Read():
                 return await self._read(request)
             case requests.Callback():
-                return await self._call(None, partial(request.function, *request.arguments), self.handle.pool.run)
+                return await self._call(request, partial(request.function, *request.arguments), self.handle.pool.run)
             case requests.Block():
                 sleeper, wakeup = request.sleeper, LoopWakeup()
                 sleeper.notify = wakeup.set
@@ -313,15 +312,21 @@ class AsyncDriver(Driver, kw_only=True):
         return await self.handle.pool.run(read) if request.is_long else read()
 
     async def _call(
-        self, attempt: EffectEntry | None, function: Callable[[], Any], in_thread: Callable[[Any], Awaitable[Any]]
+        self,
+        request: Run | requests.Reconcile | requests.Callback,
+        function: Callable[[], Any],
+        in_thread: Callable[[Any], Awaitable[Any]],
     ) -> Any:
         """Await a coroutine function. Call a plain one in a thread, and await its result if that is awaitable."""
-        token = current_scope.set(self.scope(attempt))
+        token = current_scope.set(scope := self.scope(request))
         try:
             if is_coroutine_function(function):
-                return await function()
-            value = await in_thread(function)
-            return await value if inspect.isawaitable(value) else value
+                value = await function()
+            elif inspect.isawaitable(value := await in_thread(function)):
+                value = await value
+            if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
+                scope.attempt.confirm()
+            return value
         except GeneratorExit as error:
             if not self.commits.loop.is_running():  # The garbage collector is closing this coroutine.
                 token = current_scope.set(current_scope.get())
@@ -366,9 +371,7 @@ class AsyncDriver(Driver, kw_only=True):
         async def look_up() -> tuple[Any, BaseException | None]:
             try:
                 with rejecting_late_answer(signal, request.seconds):
-                    return await self._call(
-                        request.entry, partial(request.function, signal), self.handle.pool.run
-                    ), None
+                    return await self._call(request, partial(request.function, signal), self.handle.pool.run), None
             except GeneratorExit:
                 raise
             except BaseException as error:  # noqa: BLE001 - raised below, because SystemExit would end the loop

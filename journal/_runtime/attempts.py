@@ -13,10 +13,10 @@ import msgspec
 
 from journal._codec.keys import decode_key
 from journal._records import EffectEntry
-from journal._runtime.singleflight import current_scope, enclosing_calls
+from journal._runtime.singleflight import RunningAttempt, current_scope, enclosing_calls
 from journal._runtime.threads import LoopWakeup
 from journal._store import digest
-from journal.errors import StoredKey
+from journal.errors import StoredKey, mark_misuse
 from recovery.retry import Duration, to_seconds
 
 
@@ -110,12 +110,22 @@ class Attempt(msgspec.Struct, frozen=True):
         attempt: The number of the attempt, from 1.
         not_after: The intent's time plus `run_timeout`, in nanoseconds since the epoch, or `None`.
         idempotency_key: 32 hexadecimal digits for the recipient. They depend only on the journal ID and the key.
+        deadline: The end of `run_timeout` in `time.monotonic()` seconds. `None` without that option, and in a lookup.
     """
 
     key: StoredKey
     attempt: int
     not_after: int | None
     idempotency_key: str
+    deadline: float | None = None
+
+    @property
+    def remaining(self) -> float | None:
+        """The seconds from now until `deadline`, or `None` without one. At 0, `run` must not send anything.
+
+        Unlike a comparison with `not_after`, this is not affected if the system clock is changed.
+        """
+        return None if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
 
 def current_attempt() -> Attempt:
@@ -124,9 +134,36 @@ def current_attempt() -> Attempt:
     Raises:
         RuntimeError: The caller is not inside an effect's `run` or `reconcile`.
     """
+    attempt = _running_attempt()
+    if attempt is None:
+        raise RuntimeError("current_attempt() works only inside an effect's run or reconcile")
+    entry = attempt.entry
+    idempotency_key = digest(attempt.journal_id.encode() + entry.key).hex()
+    return Attempt(decode_key(entry.key), entry.attempts, entry.not_after or None, idempotency_key, attempt.deadline)
+
+
+def use_helper(name: str) -> RunningAttempt:
+    """Reserve the current attempt for a helper from `journal.contrib`, whose `NotPerformed` applies to all of it.
+
+    Raises:
+        RuntimeError: The caller is not in an effect, is in a lookup, or has already used a helper in this attempt.
+    """
+    attempt = _running_attempt()
+    if attempt is None:
+        raise mark_misuse(RuntimeError(f"{name}() was called outside an effect; call it from an effect's function"))
+    if attempt.is_lookup:
+        problem = f"{name}() was called in a lookup, where a failed request proves nothing about the effect"
+        raise mark_misuse(RuntimeError(f"{problem}; use the client directly"))
+    attempt.helpers.append(name)  # Before the check, so that two threads cannot both pass it.
+    if len(attempt.helpers) > 1:
+        problem = f"{name}() was called in an attempt that has already called {attempt.helpers[0]}()"
+        raise mark_misuse(RuntimeError(f"{problem}; declare a separate effect for each call"))
+    return attempt
+
+
+def _running_attempt() -> RunningAttempt | None:
     scope = current_scope.get()
     # A scope outlives its call in a copied context, or if an interrupt prevented its reset.
-    if scope is None or (entry := scope.attempt) is None or not enclosing_calls():
-        raise RuntimeError("current_attempt() works only inside an effect's run or reconcile")
-    idempotency_key = digest(scope.journal_id.encode() + entry.key).hex()
-    return Attempt(decode_key(entry.key), entry.attempts, entry.not_after or None, idempotency_key)
+    if scope is None or not enclosing_calls():
+        return None
+    return scope.attempt

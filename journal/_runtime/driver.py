@@ -10,12 +10,11 @@ from typing import Final
 
 import msgspec
 
-from journal._core.requests import Acquire, DeadlineError, Log, Pause
-from journal._records import EffectEntry
+from journal._core.requests import Acquire, Callback, DeadlineError, Log, Pause, Reconcile, Run
 from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle
 from journal._runtime.logs import milliseconds
-from journal._runtime.singleflight import CallScope, InFlightCall, current_scope
+from journal._runtime.singleflight import CallScope, InFlightCall, RunningAttempt, current_scope
 
 _FIRST_PAUSE_SECONDS: Final = 0.0002
 """About the duration of a commit on a fast disk."""
@@ -47,15 +46,20 @@ class Driver(msgspec.Struct, eq=False):
         self.leases = leases
         return handle.in_flight.acquire(own)
 
-    def scope(self, attempt: EffectEntry | None) -> CallScope:
-        """Return the `current_scope` for a callback. `attempt` is the effect's event for `run` and `reconcile`."""
+    def scope(self, request: Run | Reconcile | Callback) -> CallScope:
+        """Return the `current_scope` for the function of a request."""
+        attempt, journal_id = None, self.handle.store.journal_id
+        if type(request) is Run and request.intent is not None:
+            attempt = RunningAttempt(request.intent, journal_id, time.monotonic(), request.deadline, is_lookup=False)
+        elif type(request) is Reconcile:
+            attempt = RunningAttempt(request.entry, journal_id, time.monotonic(), None, is_lookup=True)
         outer = current_scope.get()
         if outer is None:
-            return CallScope(self.leases, self.handle.store.journal_id, attempt)
+            return CallScope(self.leases, attempt)
         calls = (*[call for call in outer.calls if not call.is_released], *self.leases)
         if attempt is None and len(calls) > len(self.leases):
-            return CallScope(calls, outer.journal_id, outer.attempt)
-        return CallScope(calls, self.handle.store.journal_id, attempt)
+            return CallScope(calls, outer.attempt)
+        return CallScope(calls, attempt)
 
     def log(self, request: Log) -> None:
         """Log an event."""

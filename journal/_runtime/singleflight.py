@@ -81,12 +81,29 @@ class InFlightCall(msgspec.Struct, eq=False):
             raise _copy_error(self.error)
 
 
+class RunningAttempt(msgspec.Struct, eq=False):
+    """One call of an effect's `run` or `reconcile`. Times are in `time.monotonic()` seconds.
+
+    Attributes:
+        deadline: The end of `run_timeout`.
+        helpers: The names of the helpers from `journal.contrib` that were called.
+        confirm: Set by a helper, and called after `run` has returned. It raises if the effect has not taken place.
+    """
+
+    entry: EffectEntry
+    journal_id: str
+    started_at: float
+    deadline: float | None
+    is_lookup: bool
+    helpers: list[str] = []
+    confirm: Callable[[], None] | None = None
+
+
 class CallScope(msgspec.Struct, frozen=True):
     """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`."""
 
     calls: tuple[InFlightCall, ...]
-    journal_id: str
-    attempt: EffectEntry | None
+    attempt: RunningAttempt | None
 
 
 current_scope: Final[ContextVar[CallScope | None]] = ContextVar("journal_scope", default=None)

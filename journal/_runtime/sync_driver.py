@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 
 from journal._core import requests
 from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, Steps
-from journal._records import EffectEntry
 from journal._runtime.attempts import Signal
 from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.singleflight import InFlightCall, current_scope
@@ -60,7 +59,7 @@ class SyncDriver(Driver):
                     elif kind is Run:
                         started = time.perf_counter()
                         try:
-                            answer = self._call(request.intent, request.function)
+                            answer = self._call(request, request.function)
                         finally:
                             self.elapsed = time.perf_counter() - started
                     elif kind is Acquire:
@@ -102,7 +101,7 @@ class SyncDriver(Driver):
             case requests.Log():
                 self.log(request)
             case requests.Callback():
-                return self._call(None, request.function, *request.arguments)
+                return self._call(request, request.function, *request.arguments)
             case requests.Reconcile():
                 return self._reconcile(request)
             case requests.Pause():
@@ -139,10 +138,15 @@ class SyncDriver(Driver):
             wakeup.wait(min(request.seconds or POLL_SECONDS, POLL_SECONDS))
         sleeper.is_woken = False
 
-    def _call(self, attempt: EffectEntry | None, function: Callable[..., Any], *arguments: Any) -> Any:
-        token = current_scope.set(self.scope(attempt))
+    def _call(
+        self, request: Run | requests.Reconcile | requests.Callback, function: Callable[..., Any], *arguments: Any
+    ) -> Any:
+        token = current_scope.set(scope := self.scope(request))
         try:
-            return function(*arguments)
+            value = function(*arguments)
+            if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
+                scope.attempt.confirm()
+            return value
         except GeneratorExit as error:
             raise CallbackExit(error) from error
         finally:
@@ -153,7 +157,7 @@ class SyncDriver(Driver):
 
         def look_up() -> Any:
             with rejecting_late_answer(signal, request.seconds):
-                return self._call(request.entry, request.function, signal)
+                return self._call(request, request.function, signal)
 
         started = time.perf_counter()
         try:

@@ -22,7 +22,7 @@ from journal import (
 from tests.support.apps import Crash
 from tests.support.journals import leave_open, phases
 from tests.support.stubs import START, Boom, Clock, LogLine, RecordingLogger, Stub, unused
-from tests.support.threads import BackgroundCall, BlockingStub
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 SECOND = 10**9
 Open = Callable[..., Journal]
@@ -125,6 +125,39 @@ def test_run_is_not_called_after_its_deadline(open_journal: Open, clock: Clock) 
         j.effect("k", run=run)
 
     assert (run.count, phases(j, "k")) == (0, ["intent", "failed"])
+
+
+def test_remaining_time_ignores_the_wall_clock(j: Journal, clock: Clock) -> None:
+    def run() -> list[Any]:
+        attempt = current_attempt()
+        first = attempt.remaining
+        clock.now += 7200 * SECOND
+        wait_until(lambda: attempt.remaining != first)
+        return [first, attempt.remaining]
+
+    outcome = j.effect("k", run=run, run_timeout=3600)
+
+    assert isinstance(outcome, Accepted)
+    first, later = outcome.proof
+    assert 3000 < later < first <= 3600
+
+
+def test_remaining_time_stops_at_zero(j: Journal) -> None:
+    def run() -> float | None:
+        wait_until(lambda: not current_attempt().remaining)
+        return current_attempt().remaining
+
+    assert j.effect("k", run=run, run_timeout=0.001) == Accepted(0, "run")
+
+
+def test_remaining_time_is_none_without_run_timeout_and_in_a_lookup(j: Journal) -> None:
+    def remaining(*_: object) -> Any:
+        return [current_attempt().remaining]
+
+    unresolved(j.effect, "open", run=Stub(Boom()), run_timeout=5)
+
+    assert j.effect("new", run=remaining) == Accepted([None], "run")
+    assert j.effect("open", run=unused, reconcile=remaining, run_timeout=5) == Accepted([None], "reconcile")
 
 
 def test_current_attempt_has_a_stable_idempotency_key(j: Journal) -> None:

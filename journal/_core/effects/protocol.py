@@ -132,6 +132,7 @@ class EffectCall(msgspec.Struct):
         check_halted: Called with `operation` before anything starts. It raises to end the call.
         started: This call's intent, once it is durable.
         open_intent: This call's intent, from just before its commit until its outcome or release.
+        deadline: The end of that intent's `run_timeout`, by `Context.monotonic`.
         has_called: Whether `run` or `reconcile` was called. If so, calls that wait for the key get this call's error.
         how: "ran", "reconciled" or "reused".
         incarnation: The ID of the restore that this call last saw. A later restore makes its intent conflict.
@@ -155,6 +156,7 @@ class EffectCall(msgspec.Struct):
     lease: Lease | None = None
     started: Row | None = None
     open_intent: EffectEntry | None = None
+    deadline: float | None = None
     has_called: bool = False
     how: str = "reused"
     incarnation: str = ""
@@ -222,7 +224,7 @@ class EffectCall(msgspec.Struct):
             try:
                 if intent.not_after and ctx.now() >= intent.not_after:
                     raise NotPerformed("run_timeout expired before run was called")
-                value = yield Run(self.intent.run, intent)
+                value = yield Run(self.intent.run, intent, None, self.deadline)
             except Exception as error:  # noqa: BLE001 - recorded, then raised or chained
                 return (yield from self._run_failed(started, error))
 
@@ -324,6 +326,8 @@ class EffectCall(msgspec.Struct):
         now = ctx.now()
         grace = ctx.grace if intent.grace is None else intent.grace
         timeout = intent.run_timeout or ctx.run_timeout
+        if timeout:
+            self.deadline = ctx.monotonic() + nanoseconds(timeout) / 1e9
         first = EffectEntry(
             INTENT,
             self.encoded_key,

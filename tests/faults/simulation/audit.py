@@ -294,4 +294,4 @@ def current_entry() -> EffectEntry:
     scope = current_scope.get()
     assert scope is not None
     assert scope.attempt is not None
-    return scope.attempt
+    return scope.attempt.entry
