@@ -12,7 +12,8 @@ import httpx
 
 from journal import Retry
 from tests.conftest import ROOT
-from tests.support.shop import EVENTS, Shop
+from tests.support.examples import EVENTS
+from tests.support.shop import Shop
 
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
 
