@@ -84,6 +84,7 @@ nav:
       - integrations/django.md
       - integrations/django-tasks.md
       - integrations/outbox.md
+      - integrations/helpers.md
       - integrations/payments.md
       - integrations/email.md
       - integrations/queues.md
@@ -91,6 +92,7 @@ nav:
       - integrations/langgraph.md
       - integrations/engines.md
       - examples/shop/index.md
+      - examples/billing/index.md
   - Running in production:
       - production/deploy.md
       - production/postgres.md

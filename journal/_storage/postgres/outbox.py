@@ -9,6 +9,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import scalar_row
 
+from journal._imports import is_instance
 from journal._storage.postgres.store import PostgresStore
 
 _ENQUEUE: Final = "SELECT :schema.enqueue_v1(%s, %s)"
@@ -21,9 +22,9 @@ def insert(store: PostgresStore, connection: Any, entry: bytes) -> int:
         _check("postgresql", _commits_at_once(connection), "use `with connection.transaction():`")
         with psycopg.Cursor(connection, row_factory=scalar_row) as cursor:
             return int(cursor.execute(sql, parameters, prepare=False).fetchall()[0])
-    if _is_instance(connection, "sqlalchemy.orm", "Session", "scoped_session"):
+    if is_instance(connection, "sqlalchemy.orm", "Session", "scoped_session"):
         connection = connection.connection()
-    if _is_instance(connection, "sqlalchemy", "Connection"):
+    if is_instance(connection, "sqlalchemy", "Connection"):
         is_autocommit = getattr(connection.connection.dbapi_connection, "autocommit", False)
         _check(connection.dialect.name, is_autocommit, "use an isolation level other than AUTOCOMMIT")
         statement = sys.modules["sqlalchemy"].text(sql % (":id", ":entry"))
@@ -46,18 +47,14 @@ async def insert_async(store: PostgresStore, connection: Any, entry: bytes) -> i
         async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
             await cursor.execute(store.client.address.qualify(_ENQUEUE), (store.journal_id, entry), prepare=False)
             return int((await cursor.fetchall())[0])
-    if _is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
+    if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         connection = await connection.connection()
-    if _is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncConnection"):
+    if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncConnection"):
         return int(await connection.run_sync(lambda inner: insert(store, inner, entry)))
     raise TypeError(
         "connection must be a psycopg AsyncConnection, or a SQLAlchemy AsyncConnection or AsyncSession, "
         f"not {type(connection).__name__}; for a blocking one, use submit or Journal.enqueue"
     )
-
-
-def _is_instance(value: object, module: str, *classes: str) -> bool:
-    return any(isinstance(value, getattr(sys.modules.get(module), name, ())) for name in classes)
 
 
 def _commits_at_once(connection: psycopg.BaseConnection[Any]) -> bool:

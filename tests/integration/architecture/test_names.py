@@ -5,10 +5,13 @@ import re
 import journal
 import journal.admin
 import journal.contrib.django
+import journal.contrib.http
 import journal.contrib.langgraph
 import journal.contrib.opentelemetry
 import journal.contrib.prometheus
 import journal.contrib.pydantic_ai
+import journal.contrib.smtp
+import journal.contrib.sql
 import journal.testing
 import journal.ui
 import recovery
@@ -66,6 +69,9 @@ MODULES = (
     journal.admin,
     journal.testing,
     journal.contrib.django,
+    journal.contrib.http,
+    journal.contrib.smtp,
+    journal.contrib.sql,
     journal.contrib.langgraph,
     journal.contrib.pydantic_ai,
     journal.ui,

@@ -1,0 +1,27 @@
+"""Start the providers and the billing service, and bill three invoices: `python run.py [PORT]`."""
+
+import os
+import sys
+from datetime import UTC, datetime
+
+import uvicorn
+from providers import Providers, add_invoices, create_tables
+
+if __name__ == "__main__":
+    port = int(sys.argv[1]) if sys.argv[1:] else 8000
+    providers = Providers(lambda event, description, _port: print(event, description, flush=True))
+    with providers.running() as environment:
+        os.environ.update(environment)
+        os.environ.setdefault("DATABASE_URL", "sqlite:///billing.sqlite")
+        from billing import app, engine, nightly  # It reads the environment.
+
+        providers.add_customer("ann", "good")
+        providers.add_customer("ben", "declined")
+        providers.send_webhooks(f"http://127.0.0.1:{port}/stripe")
+        create_tables(engine)
+        add_invoices(engine, [("1", "ann"), ("2", "ann"), ("3", "ben")])
+        nightly.submit(datetime.now(UTC), id=f"by-hand-{os.getpid()}")
+        app.close()
+
+        print(f"export STRIPE_URL={environment['STRIPE_URL']}", flush=True)
+        uvicorn.run("billing:api", port=port, workers=2, timeout_worker_healthcheck=60)

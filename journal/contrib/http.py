@@ -1,0 +1,175 @@
+"""Sends an effect's HTTP request with httpx, and tells refusals from unknown outcomes. Requires the `http` extra."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from typing import Any, Final
+
+from journal import NotPerformed, RetryAfter, current_attempt
+from journal._runtime.attempts import use_helper
+from journal.errors import mark_misuse
+
+try:
+    import httpx
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError(
+        "journal.contrib.http requires httpx; in your clone of effect-journal, run: pip install '.[http]'",
+        name=error.name,
+    ) from error
+
+__all__ = ["Rejected", "send", "send_async"]
+
+_HEADER: Final = "Idempotency-Key"
+_CONNECT_ERRORS: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.ProxyError, httpx.PoolTimeout)
+_RETRY_AFTER_SECONDS: Final = 5
+"""The pause after a 429 that names none. It spares the server, and is shorter than most rate limit windows."""
+_BODY_CHARS_MAX: Final = 200
+"""Enough of a response for the reason of a refusal."""
+
+
+class Rejected(httpx.HTTPStatusError):
+    """Raised if the server refuses a request with a 4xx status other than 408, 409 and 429.
+
+    List it in the effect's `permanent` or `not_performed` option. Otherwise it counts as an unknown outcome. The
+    attribute `response` has the status and the body.
+    """
+
+
+def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
+    """Send a copy of `request` with the effect's `Idempotency-Key`, and return the response if its status is 2xx.
+
+    Redirects are not followed. The client's transport or authentication may send the request again only after a
+    refusal, such as a 401.
+
+    Raises:
+        NotPerformed: No connection could be made. This needs httpx's own transport, which may be wrapped by another.
+        RetryAfter: The status is 429. The delay is that of the `Retry-After` header, or five seconds.
+        Rejected: The status is any other 4xx, except 408 and 409.
+        httpx.HTTPError: The outcome is unknown, as after a timeout, a broken connection or any other status.
+        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt. Also raised
+            to stop the client from repeating a request that may have been performed.
+    """
+    exchange = _Exchange("http.send", client, httpx.Client, request)
+    exchange.request.extensions["trace"] = exchange.trace
+    with exchange.explaining_errors():
+        response = client.send(exchange.request, follow_redirects=False)
+    return exchange.check(response)
+
+
+async def send_async(client: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
+    """Act like `send` with an `httpx.AsyncClient`."""
+    exchange = _Exchange("http.send_async", client, httpx.AsyncClient, request)
+    exchange.request.extensions["trace"] = exchange.trace_async
+    with exchange.explaining_errors():
+        response = await client.send(exchange.request, follow_redirects=False)
+    return exchange.check(response)
+
+
+class _Exchange:
+    """One request, and what has happened to it on the network.
+
+    The client's last exception or response proves little, because its transport or authentication may have sent the
+    request before. The `trace` extension reports every transmission.
+    """
+
+    def __init__(self, helper: str, client: object, client_type: type, request: httpx.Request) -> None:
+        use_helper(helper)
+        if not isinstance(client, client_type):
+            problem = f"{helper}() needs an httpx.{client_type.__name__}, not {type(client).__name__}"
+            raise mark_misuse(TypeError(problem))
+        self.request = _copy(request)
+        self.request.headers[_HEADER] = self._key = current_attempt().idempotency_key
+        self._next_trace = request.extensions.get("trace")
+        self._is_traced = False
+        self._is_opening_tunnel = False
+        self._may_be_performed = False
+
+    def trace(self, event: str, details: dict[str, Any]) -> None:
+        self._observe(event, details)
+        if self._next_trace is not None:
+            self._next_trace(event, details)
+
+    async def trace_async(self, event: str, details: dict[str, Any]) -> None:
+        self._observe(event, details)
+        if self._next_trace is not None:
+            await self._next_trace(event, details)
+
+    def _observe(self, event: str, details: dict[str, Any]) -> None:
+        self._is_traced = True
+        if event.endswith(".send_request_headers.started"):
+            if self._may_be_performed:
+                raise RuntimeError(
+                    "the HTTP client tried to repeat a request that may have been performed; turn off its retries"
+                )
+            self._is_opening_tunnel = details["request"].method == b"CONNECT"
+            self._may_be_performed = not self._is_opening_tunnel
+        elif event.endswith(".receive_response_headers.complete") and not self._is_opening_tunnel:
+            # The status has different places in the values for HTTP/1.1 and HTTP/2.
+            status = next(part for part in details["return_value"] if isinstance(part, int))
+            self._may_be_performed = not _is_refusal(status)
+
+    @contextlib.contextmanager
+    def explaining_errors(self) -> Iterator[None]:
+        """Replace an exception from the client if it proves that the request was not performed."""
+        try:
+            yield
+        except _CONNECT_ERRORS as error:
+            if self._was_never_sent(error):
+                raise NotPerformed(f"cannot connect to {error.request.url.host}: {error!r}") from error
+            raise
+        except httpx.HTTPStatusError as error:  # An event hook has called raise_for_status().
+            if self._is_own(error.request):
+                self._raise_if_refused(error.response)
+            raise
+
+    def check(self, response: httpx.Response) -> httpx.Response:
+        """Return a successful response, and raise for any other."""
+        self._raise_if_refused(response)
+        return response.raise_for_status()
+
+    def _was_never_sent(self, error: httpx.TransportError) -> bool:
+        if self._may_be_performed:
+            return False
+        # Another transport may also raise ConnectError for a connection that broke later. There is no trace event while
+        # a request waits for the pool, or while the authentication fetches a token.
+        return self._is_traced or isinstance(error, httpx.PoolTimeout) or not self._is_own(error.request)
+
+    def _is_own(self, request: httpx.Request) -> bool:
+        return bool(request.headers.get(_HEADER) == self._key)
+
+    def _raise_if_refused(self, response: httpx.Response) -> None:
+        if self._may_be_performed or not _is_refusal(response.status_code):
+            return
+        if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
+            raise RetryAfter(_retry_seconds(response))
+        message = f"{self.request.url.host} refused the request with status {response.status_code}"
+        with contextlib.suppress(httpx.ResponseNotRead):
+            message += f": {response.text[:_BODY_CHARS_MAX]!r}"
+        raise Rejected(message, request=self.request, response=response)
+
+
+def _copy(request: httpx.Request) -> httpx.Request:
+    copy = httpx.Request(
+        request.method, request.url, headers=request.headers, stream=request.stream, extensions=dict(request.extensions)
+    )
+    if isinstance(request.stream, httpx.ByteStream):
+        copy.read()  # An authentication may sign `content`.
+    return copy
+
+
+def _is_refusal(status: int) -> bool:
+    # A proxy may answer 408 after it has forwarded the request, and 409 can mean that an earlier one is in progress.
+    return httpx.codes.is_client_error(status) and status not in (httpx.codes.REQUEST_TIMEOUT, httpx.codes.CONFLICT)
+
+
+def _retry_seconds(response: httpx.Response) -> float:
+    value = response.headers.get("Retry-After", "")
+    if value.replace(".", "", 1).isdecimal():
+        return float(value)
+    with contextlib.suppress(ValueError, OverflowError):
+        due = parsedate_to_datetime(value)
+        return (due.replace(tzinfo=due.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
+    return _RETRY_AFTER_SECONDS

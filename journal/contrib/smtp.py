@@ -1,0 +1,162 @@
+"""Sends an effect's email with smtplib, and tells a message that was not accepted from one that may have been."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import email.policy
+import io
+import re
+import smtplib
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from email.generator import BytesGenerator
+from email.message import Message
+from email.utils import getaddresses
+from typing import Final, NamedTuple
+
+from journal import NotPerformed, _platform, current_attempt
+from journal._runtime.attempts import use_helper
+from journal.errors import mark_misuse
+
+__all__ = ["send"]
+
+_locks: Final[weakref.WeakKeyDictionary[smtplib.SMTP, threading.Lock]] = weakref.WeakKeyDictionary()
+"""Threads that share a connection take turns, because each could otherwise read the reply to another's message."""
+_platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_locks.clear)
+
+
+def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message) -> str:
+    """Send a message to its only recipient, and return its `Message-ID`.
+
+    The `Message-ID` is the same in every attempt of the effect. It replaces any other in the copy that is sent.
+
+    Args:
+        connection: A function that connects, logs in if necessary, and returns the connection, which is closed
+            afterwards. It may also be an open connection, which stays open unless it breaks. An error while you open
+            that one is not known to be harmless, so list its type in `not_performed`.
+        message: A message with a `From` header, and with one address in `To`, `Cc` and `Bcc` together.
+
+    Raises:
+        NotPerformed: The server refused the message, or something failed before its last line was sent. Also raised
+            for a message with several recipients, because a server can accept it for only some of them.
+        smtplib.SMTPException: The outcome is unknown, because the last line got no valid reply.
+        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt.
+    """
+    use_helper("smtp.send")
+    _check_connection(connection)
+    with contextlib.ExitStack() as stack:
+        try:
+            mail = _prepare(message, current_attempt().idempotency_key)
+            client = stack.enter_context(_opened(connection))
+            _transmit(client, mail)
+        except NotPerformed:
+            raise
+        except Exception as error:
+            raise NotPerformed(f"the message was not sent: {error!r}") from error
+        _check_reply(client.getreply(), "the message", 250)
+    return mail.message_id
+
+
+class _RefusedError(NotPerformed):
+    """The server has answered with an error, so the connection can be used again."""
+
+
+class _Mail(NamedTuple):
+    sender: str
+    recipient: str
+    message_id: str
+    content: bytes
+    needs_utf8: bool
+
+
+def _check_connection(connection: object) -> None:
+    if not isinstance(connection, smtplib.SMTP) and not callable(connection):
+        problem = f"connection must be an smtplib.SMTP or a function that returns one, not {type(connection).__name__}"
+        raise mark_misuse(TypeError(problem))
+
+
+def _prepare(message: Message, idempotency_key: str) -> _Mail:
+    """Choose the addresses by the rules of `smtplib.SMTP.send_message`, and serialize the message."""
+    prefix = "Resent-" if "Resent-Date" in message else ""
+    senders = _addresses(message, f"{prefix}Sender") or _addresses(message, f"{prefix}From")
+    recipients = _addresses(message, f"{prefix}To", f"{prefix}Cc", f"{prefix}Bcc")
+    if not senders:
+        raise NotPerformed(f"the message has no sender; set its {prefix}From header")
+    if len(recipients) != 1:
+        raise NotPerformed(f"the message has {len(recipients)} recipients; send it to one address in each effect")
+
+    domain = senders[0].rpartition("@")[2].encode("idna").decode()
+    message_id = f"<{idempotency_key}@{domain}>"
+    message = copy.deepcopy(message)
+    for header in (f"{prefix}Message-ID", "Bcc", "Resent-Bcc"):
+        del message[header]
+    message[f"{prefix}Message-ID"] = message_id
+
+    needs_utf8 = not (senders[0] + recipients[0]).isascii()
+    policy = email.policy.SMTPUTF8 if needs_utf8 else message.policy
+    content = io.BytesIO()
+    BytesGenerator(content, mangle_from_=False, policy=policy).flatten(message, linesep="\r\n")
+    return _Mail(senders[0], recipients[0], message_id, content.getvalue(), needs_utf8)
+
+
+def _addresses(message: Message, *headers: str) -> list[str]:
+    values = [str(value) for header in headers for value in message.get_all(header, []) if value]
+    return [address for _, address in getaddresses(values) if address]
+
+
+@contextlib.contextmanager
+def _opened(connection: smtplib.SMTP | Callable[[], smtplib.SMTP]) -> Iterator[smtplib.SMTP]:
+    """Provide a connection for one message. No failure at the end hides the message's outcome."""
+    if isinstance(connection, smtplib.SMTP):
+        with _locks.setdefault(connection, threading.Lock()), _left_ready(connection):
+            yield connection
+        return
+    client = connection()
+    try:
+        with _left_ready(client):
+            yield client
+    finally:
+        with contextlib.suppress(OSError), contextlib.closing(client):
+            client.quit()
+
+
+@contextlib.contextmanager
+def _left_ready(client: smtplib.SMTP) -> Iterator[None]:
+    """After a failure, reset or close the connection, so that the next message does not get this one's replies."""
+    try:
+        yield
+    except _RefusedError:
+        try:
+            _check_reply(client.rset(), "RSET", 250)
+        except (OSError, _RefusedError):
+            client.close()
+        raise
+    except BaseException:
+        client.close()
+        raise
+
+
+def _transmit(client: smtplib.SMTP, mail: _Mail) -> None:
+    """Send everything up to the final dot. `sendmail` raises the same error for a failure before and after that."""
+    client.ehlo_or_helo_if_needed()
+    options = []
+    if mail.needs_utf8:
+        options.append("SMTPUTF8")
+    if not mail.content.isascii() and client.has_extn("8bitmime"):
+        options.append("BODY=8BITMIME")
+    _check_reply(client.mail(mail.sender, options), "the sender", 250)
+    _check_reply(client.rcpt(mail.recipient), "the recipient", 250, 251)
+    _check_reply(client.docmd("DATA"), "the DATA command", 354)
+    # Some servers also accept a dot between bare line feeds as the end of the message.
+    lines = [re.sub(rb"^\.", b"..", line) for line in mail.content.splitlines()]
+    client.send(b"\r\n".join([*lines, b".", b""]))
+
+
+def _check_reply(reply: tuple[int, bytes], subject: str, *expected: int) -> None:
+    code, text = reply
+    if 400 <= code < 600:
+        raise _RefusedError(f"the server refused {subject}: {code} {text.decode(errors='replace')}")
+    if code not in expected:
+        raise smtplib.SMTPResponseException(code, text)

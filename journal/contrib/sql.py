@@ -1,0 +1,186 @@
+"""Changes the application's own database exactly once, by storing the effect's key in the same transaction.
+
+The database may be PostgreSQL or SQLite. A connection is one of psycopg 3, sqlite3 or Django, or a SQLAlchemy
+`Connection` or `Session`. The `_async` functions take the asyncio connections of psycopg and SQLAlchemy.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from datetime import datetime
+from typing import Any, Final, TypeVar
+
+from journal import current_attempt
+from journal._codec.payloads import Codec, ValueRejectedError
+from journal._limits import VALUE_BYTES_MAX
+from journal._runtime.attempts import use_helper
+from journal.contrib._databases import Rows, adapt, adapt_async
+from journal.errors import mark_misuse
+
+__all__ = ["install", "install_async", "once", "once_async", "prune", "prune_async"]
+
+T = TypeVar("T")
+
+_CODEC: Final = Codec()
+
+_CREATE: Final = (
+    "CREATE TABLE IF NOT EXISTS journal_once (id TEXT PRIMARY KEY, created_ns BIGINT NOT NULL, result TEXT)"
+)
+_INSTALL: Final = {
+    # Without the lock, one of two concurrent statements fails despite IF NOT EXISTS.
+    "postgresql": ["SELECT pg_advisory_xact_lock(hashtext('journal_once'))", _CREATE],
+    "sqlite": [_CREATE],
+}
+# The row comes first, so that a concurrent attempt waits here until this transaction has ended.
+_INSERT: Final = "INSERT INTO journal_once (id, created_ns) VALUES (:id, :now) ON CONFLICT (id) DO NOTHING RETURNING id"
+_SELECT: Final = "SELECT result FROM journal_once WHERE id = :id"
+_UPDATE: Final = "UPDATE journal_once SET result = :result WHERE id = :id AND result IS NULL RETURNING id"
+_DELETE: Final = "DELETE FROM journal_once WHERE created_ns < :before RETURNING 1"
+
+_in_use: Final[dict[int, object]] = {}
+"""The calls of `once` that are in progress, by the `id` of their connections."""
+
+
+def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> T:
+    """Call `function` and store its result under the effect's key, or return the result that is already stored.
+
+    Declare the effect with `idempotent=True`. The changes that `function` makes on `connection` are then committed
+    exactly once, even if a process dies or two attempts overlap.
+
+    If the effect has begun a transaction on `connection`, the call is part of it, and the effect must commit it before
+    it returns. If no transaction is in progress, the call begins and commits one.
+
+    Args:
+        connection: A connection that no other thread or task is using.
+        function: Makes the changes. It must neither commit nor roll back. If it raises, its changes are undone.
+        returns: The type of the result. By default, the result must be plain JSON.
+
+    Raises:
+        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt. The attempt
+            also fails with this error if it leaves the transaction uncommitted, as it does with one that its caller began.
+            With psycopg and sqlite3, a rollback by the effect itself is not noticed.
+        TypeError: The connection is not supported, or the result does not fit `returns`.
+        ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
+    """
+    call = _Call("sql.once", returns)
+    database = adapt(connection)
+    with _exclusively(database.identity):
+        database.require_commit(call.attempt)
+        with database.atomic():
+            if not database.execute(_INSERT, id=call.key, now=time.time_ns()):
+                return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
+            text, result = call.encode(function())
+            _check_updated(database.execute(_UPDATE, id=call.key, result=text))
+            return result
+
+
+async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, returns: Any = None) -> T:
+    """Act like `once` on an asyncio connection, and await the result of `function`."""
+    call = _Call("sql.once_async", returns)
+    database = adapt_async(connection)
+    with _exclusively(database.identity):
+        await database.require_commit(call.attempt)
+        async with database.atomic():
+            if not await database.execute(_INSERT, id=call.key, now=time.time_ns()):
+                return call.stored(await database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
+            text, result = call.encode(await function())
+            _check_updated(await database.execute(_UPDATE, id=call.key, result=text))
+            return result
+
+
+def install(connection: Any) -> None:
+    """Create the table `journal_once` unless it exists. Several processes may do so at once.
+
+    Like `once`, this is part of the transaction in progress, or commits by itself if there is none.
+    """
+    database = adapt(connection)
+    with database.atomic():
+        for statement in _INSTALL[database.vendor]:
+            database.execute(statement)
+
+
+async def install_async(connection: Any) -> None:
+    """Act like `install` on an asyncio connection."""
+    database = adapt_async(connection)
+    async with database.atomic():
+        for statement in _INSTALL[database.vendor]:
+            await database.execute(statement)
+
+
+def prune(connection: Any, before: datetime) -> int:
+    """Delete the rows that `once` inserted before a time, and return their number. It commits like `install`.
+
+    Choose a time before the start of the oldest unfinished job. An effect that is retried without its row makes its
+    change again.
+
+    Raises:
+        TypeError: `before` is not a `datetime`.
+        ValueError: `before` has no time zone.
+    """
+    database = adapt(connection)
+    with database.atomic():
+        return len(database.execute(_DELETE, before=_nanoseconds(before)))
+
+
+async def prune_async(connection: Any, before: datetime) -> int:
+    """Act like `prune` on an asyncio connection."""
+    database = adapt_async(connection)
+    async with database.atomic():
+        return len(await database.execute(_DELETE, before=_nanoseconds(before)))
+
+
+class _Call:
+    """The parts of `once` that need no database."""
+
+    def __init__(self, helper: str, returns: Any) -> None:
+        self.attempt = use_helper(helper)
+        self.key = current_attempt().idempotency_key
+        self._codec = _CODEC.of(returns, "returns")
+
+    def encode(self, result: T) -> tuple[str, T]:
+        """Return the text to store, and the result as a later attempt would read it."""
+        try:
+            data, stored = self._codec.dump(result, VALUE_BYTES_MAX)
+        except ValueRejectedError as error:
+            problem = f"the result of the function cannot be stored: {error}"
+            raise mark_misuse(TypeError(f"{problem}; return plain JSON, or pass its type as returns=")) from error
+        return bytes(data).decode(), stored
+
+    def stored(self, rows: Rows) -> Any:
+        """Return the result of an earlier attempt."""
+        ((text,),) = rows
+        if text is None:
+            raise mark_misuse(
+                RuntimeError(
+                    "the function committed in an earlier attempt and did not finish; remove its commit, undo its "
+                    f"changes, and delete the row {self.key!r} from journal_once"
+                )
+            )
+        return self._codec.load(text.encode())
+
+
+def _check_updated(rows: Rows) -> None:
+    if not rows:
+        raise mark_misuse(RuntimeError("the function rolled back the transaction; raise an exception instead"))
+
+
+@contextlib.contextmanager
+def _exclusively(connection: object) -> Iterator[None]:
+    """Refuse to become part of another effect's transaction, which could still be rolled back."""
+    call = object()
+    if _in_use.setdefault(id(connection), call) is not call:
+        raise RuntimeError("another effect is using this connection; open one in each effect, or use a pool")
+    try:
+        yield
+    finally:
+        del _in_use[id(connection)]
+
+
+def _nanoseconds(before: object) -> int:
+    if not isinstance(before, datetime):
+        raise TypeError(f"before must be a datetime, not {before!r}")
+    if before.utcoffset() is None:
+        raise ValueError(f"before={before!r} has no time zone; use datetime.now(UTC), for example")
+    return round(before.timestamp() * 1e6) * 1000
