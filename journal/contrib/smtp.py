@@ -46,20 +46,23 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
     """
     use_helper("smtp.send")
     _check_connection(connection)
-    with contextlib.ExitStack() as stack:
-        try:
-            mail = _prepare(message, current_attempt().idempotency_key)
-            client = stack.enter_context(_opened(connection))
+    has_sent_dot = False
+    try:
+        mail = _prepare(message, current_attempt().idempotency_key)
+        with _opened(connection) as client:
             _transmit(client, mail)
-        except NotPerformed:
+            has_sent_dot = True
+            _check_reply(client.getreply(), "the message", 250)
+    except _RefusedError as error:
+        raise NotPerformed(str(error)) from None
+    except Exception as error:
+        if has_sent_dot:
             raise
-        except Exception as error:
-            raise NotPerformed(f"the message was not sent: {error!r}") from error
-        _check_reply(client.getreply(), "the message", 250)
+        raise NotPerformed(f"the message was not sent: {type(error).__name__}: {error}") from error
     return mail.message_id
 
 
-class _RefusedError(NotPerformed):
+class _RefusedError(Exception):
     """The server has answered with an error, so the connection can be used again."""
 
 
@@ -83,9 +86,9 @@ def _prepare(message: Message, idempotency_key: str) -> _Mail:
     senders = _addresses(message, f"{prefix}Sender") or _addresses(message, f"{prefix}From")
     recipients = _addresses(message, f"{prefix}To", f"{prefix}Cc", f"{prefix}Bcc")
     if not senders:
-        raise NotPerformed(f"the message has no sender; set its {prefix}From header")
+        raise ValueError(f"it has no sender; set its {prefix}From header")
     if len(recipients) != 1:
-        raise NotPerformed(f"the message has {len(recipients)} recipients; send it to one address in each effect")
+        raise ValueError(f"it has {len(recipients)} recipients; send it to one address in each effect")
 
     domain = senders[0].rpartition("@")[2].encode("idna").decode()
     message_id = f"<{idempotency_key}@{domain}>"

@@ -157,7 +157,7 @@ def test_remaining_time_is_none_without_run_timeout_and_in_a_lookup(j: Journal) 
     unresolved(j.effect, "open", run=Stub(Boom()), run_timeout=5)
 
     assert j.effect("new", run=remaining) == Accepted([None], "run")
-    assert j.effect("open", run=unused, reconcile=remaining, run_timeout=5) == Accepted([None], "reconcile")
+    assert j.effect("open", run=remaining, reconcile=remaining, run_timeout=5) == Accepted([None], "reconcile")
 
 
 def test_current_attempt_has_a_stable_idempotency_key(j: Journal) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from journal import App
-from tests.support import django_project
+from tests.support import django_project, postgres
 from tests.support.django_project import configure, postgres_database
 from tests.support.platforms import needs_signals
 
@@ -63,6 +63,41 @@ from django.db import models
 
 class Order(models.Model):
     name = models.TextField()
+"""
+ONCE = """
+from django.test import TestCase
+from journal.contrib import sql
+
+def run_sql(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else cursor.rowcount
+
+@app.effect(key=lambda order: order, idempotent=True, exclude=["fails"])
+def pay(order: int, fails: str = "") -> int:
+    def add():
+        return run_sql(f"INSERT INTO payments VALUES ({order})") // (fails != "before the commit")
+    with transaction.atomic() if order % 2 else contextlib.nullcontext():
+        count = sql.once(connection, add)
+    return count // (fails != "after the commit")
+
+run_sql("CREATE TABLE payments (id INTEGER)")
+sql.install(connection)
+for order in (1, 2):
+    for fails in ("before the commit", "after the commit"):
+        with contextlib.suppress(ZeroDivisionError):
+            pay(order, fails)
+    assert pay(order) == 1
+
+with contextlib.suppress(RuntimeError), transaction.atomic():  # as with ATOMIC_REQUESTS
+    pay(3)
+print(run_sql("SELECT * FROM payments"), app.journal.record(("pay", 3)).phase)
+
+class Payments(TestCase):
+    def test(self):
+        print(pay(5))
+Payments.setUpClass()
+Payments("test").debug()
 """
 CONNECTIONS = """
 fulfil.submit(1, id="1")
@@ -136,6 +171,19 @@ app.recover()
 print(job.result(0), later.info().reason)
 """
     assert run(program) == "[1] delay\n"
+
+
+def test_sql_once_on_sqlite() -> None:
+    assert run(ONCE).splitlines() == ["[(1,), (2,)] failed", "1"]
+
+
+def test_sql_once_on_postgres(postgres_server: str, postgres_url: str) -> None:
+    database, schema = postgres_database(postgres_server), postgres_url.rpartition("=")[2]
+    database["OPTIONS"]["options"] = f"-c search_path={schema}"
+    configure({"LOCATION": "shop.journal"}, database)
+    postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
+
+    assert run(ONCE).splitlines() == ["[(1,), (2,)] failed", "1"]
 
 
 def test_connections_close_after_jobs_and_lookups_except_in_a_transaction() -> None:

@@ -1,0 +1,379 @@
+"""`journal.contrib.http` against a server that can fail at each step of a request."""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import threading
+from collections.abc import Callable, Generator, Iterator
+from datetime import UTC, datetime, timedelta
+from email.utils import format_datetime
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+import httpx
+import pytest
+
+from journal import App, EffectFailedError, EffectUnresolvedError, NotPerformed, RetryAfter, current_attempt
+from journal.contrib import http
+from journal.testing import ManualClock, fast_forward
+from tests.support.postgres import free_port
+
+TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # The default one takes long to load its certificates.
+
+
+class Server(ThreadingHTTPServer):
+    """Answers each request as the next item of `script` says: with a status, or by failing at a step."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.script: list[int | str] = []
+        self.headers = {"Location": "/elsewhere"}
+        self.keys: list[str | None] = []
+        self.bodies: list[bytes] = []
+        self.disconnected = threading.Event()
+
+    def shutdown_request(self, request: Any) -> None:
+        super().shutdown_request(request)
+        self.disconnected.set()
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: Server
+
+    def do_POST(self) -> None:
+        action = self.server.script.pop(0) if self.server.script else 200
+        self.server.keys.append(self.headers["Idempotency-Key"])
+        self.close_connection = isinstance(action, str)
+        if action == "close after the headers":
+            return
+        self.server.bodies.append(self.rfile.read(int(self.headers["Content-Length"])))
+        match action:
+            case int():
+                self.send_response_only(action)
+                for name, value in {**self.server.headers, "Content-Length": "6"}.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(b"reason")
+            case "stay silent":
+                self.rfile.read()
+            case "send garbage":
+                self.wfile.write(b"220 mail server\r\n\r\n")
+            case "close in the status":
+                self.wfile.write(b"HTTP/1.1 40")
+            case "close in the body":
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nrea")
+            case "answer and close":
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    def do_CONNECT(self) -> None:
+        self.send_response_only(int(self.server.script.pop(0)))
+        self.end_headers()
+        self.close_connection = True
+
+
+class Retrying(httpx.BaseTransport, httpx.AsyncBaseTransport):
+    """Tries a second time after any failure, as retry libraries do. The second try goes to `port`, if given."""
+
+    def __init__(self, port: int | None = None) -> None:
+        self._port = port
+        self._blocking, self._async = httpx.HTTPTransport(TLS), httpx.AsyncHTTPTransport(TLS)
+
+    def handle_request(self, request: httpx.Request) -> httpx.Response:
+        with contextlib.suppress(httpx.TransportError):
+            self._blocking.handle_request(request).close()
+        request.url = request.url.copy_with(port=self._port or request.url.port)
+        return self._blocking.handle_request(request)
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        with contextlib.suppress(httpx.TransportError):
+            await (await self._async.handle_async_request(request)).aclose()
+        request.url = request.url.copy_with(port=self._port or request.url.port)
+        return await self._async.handle_async_request(request)
+
+    def close(self) -> None:
+        self._blocking.close()
+
+    async def aclose(self) -> None:
+        await self._async.aclose()
+
+
+class Token(httpx.Auth):
+    """Fetches a token at the start, or only if the request has failed, and then sends the request."""
+
+    def __init__(self, url: str, *, is_eager: bool) -> None:
+        self._url, self._is_eager = url, is_eager
+
+    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+        if not self._is_eager and (yield request).is_success:
+            return
+        if (yield httpx.Request("POST", self._url, content=b"token")).is_success:
+            request.headers["Signature"] = str(len(request.content))
+            yield request
+
+
+Post = Callable[..., object]
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    with Server() as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.005,))
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+@pytest.fixture(params=["sync", "async"])
+def post(request: pytest.FixtureRequest, app: App, server: Server) -> Post:
+    """Return a function that makes one attempt with the given client options, and returns the status or the error."""
+
+    @app.effect(key=lambda: 1, exclude=["url", "options"])
+    def send(url: str, options: dict[str, Any]) -> int:
+        with httpx.Client(verify=TLS, trust_env=False, **options) as client:
+            return http.send(client, client.build_request("POST", url, content=b"order")).status_code
+
+    @app.effect(key=lambda: 1, exclude=["url", "options"])
+    async def send_async(url: str, options: dict[str, Any]) -> int:
+        async with httpx.AsyncClient(verify=TLS, trust_env=False, **options) as client:
+            return (await http.send_async(client, client.build_request("POST", url, content=b"order"))).status_code
+
+    def post(url: str = server.url, **options: Any) -> object:
+        options.setdefault("timeout", 60)
+        try:
+            return send(url, options) if request.param == "sync" else asyncio.run(send_async(url, options))
+        except NotPerformed as error:
+            return error
+        except EffectUnresolvedError as error:
+            return error.__cause__
+
+    return post
+
+
+def unreachable() -> str:
+    return f"http://127.0.0.1:{free_port()}"
+
+
+def test_job_retries_under_one_key_until_the_request_succeeds(app: App, clock: ManualClock, server: Server) -> None:
+    request = httpx.Request("POST", server.url, content=b"order", headers={"Idempotency-Key": "random"})
+
+    @app.effect(idempotent=True)
+    def ship() -> str:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, request)
+        return current_attempt().idempotency_key
+
+    @app.handler
+    def orders(order: int) -> str:
+        return ship()
+
+    server.script = [429, "close after the body", 503]
+    job = orders.submit(7, id="7")
+    fast_forward(app, clock)
+
+    assert server.keys == [job.result()] * 4
+    assert request.headers["Idempotency-Key"] == "random"
+
+
+def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> None:
+    @app.effect(key=lambda: 1, permanent=http.Rejected)
+    def ship() -> None:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, client.build_request("POST", f"{server.url}/secret-path"))
+
+    server.script = [422]
+    for _ in range(2):
+        with pytest.raises(EffectFailedError, match=r"127\.0\.0\.1 refused the request with status 422: 'reason'"):
+            ship()
+
+    assert len(server.keys) == 1
+
+
+@pytest.mark.parametrize(
+    "action, expected",
+    [
+        (201, int),
+        (307, httpx.HTTPStatusError),
+        (400, http.Rejected),
+        (408, httpx.HTTPStatusError),
+        (409, httpx.HTTPStatusError),
+        (429, RetryAfter),
+        (503, httpx.HTTPStatusError),
+        ("close after the headers", httpx.TransportError),
+        ("close after the body", httpx.TransportError),
+        ("send garbage", httpx.TransportError),
+        ("close in the status", httpx.TransportError),
+        ("close in the body", httpx.TransportError),
+    ],
+)
+def test_only_a_refusal_proves_that_a_sent_request_was_not_performed(
+    post: Post, server: Server, action: int | str, expected: type
+) -> None:
+    server.script = [action]
+
+    outcome = post(follow_redirects=True)
+
+    assert isinstance(outcome, expected)
+    assert isinstance(outcome, http.Rejected) == (action == 400)
+    assert len(server.keys) == 1
+
+
+def test_read_timeout_is_an_unknown_outcome(post: Post, server: Server) -> None:
+    server.script = ["stay silent"]
+
+    assert type(post(timeout=httpx.Timeout(60, read=0.01))) is httpx.ReadTimeout
+
+
+def test_refused_connection_is_not_performed(post: Post) -> None:
+    assert type(post(unreachable())) is NotPerformed
+
+
+def test_failed_tls_handshake_is_not_performed(post: Post) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"https://127.0.0.1:{silent.getsockname()[1]}"
+
+        assert type(post(url, timeout=httpx.Timeout(60, connect=0.05))) is NotPerformed
+
+
+def test_exhausted_pool_is_not_performed(post: Post) -> None:
+    assert type(post(limits=httpx.Limits(max_connections=0), timeout=httpx.Timeout(60, pool=0.01))) is NotPerformed
+
+
+@pytest.mark.parametrize("status", [200, 407, 502])
+def test_failed_proxy_tunnel_is_not_performed(post: Post, server: Server, status: int) -> None:
+    server.script = [status]
+
+    assert type(post("https://shop.example", proxy=server.url)) is NotPerformed
+
+
+def test_error_from_a_forwarding_proxy_is_an_unknown_outcome(post: Post, server: Server) -> None:
+    server.script = [502]
+
+    assert type(post("http://shop.example", proxy=server.url)) is httpx.HTTPStatusError
+
+
+@pytest.mark.parametrize(
+    "header, seconds", [("120", 120), ("1.5", 1.5), ("999999", 86_400), ("nan", 5), ("", 5), ("past", 1)]
+)
+def test_retry_after_has_the_delay_of_the_header(post: Post, server: Server, header: str, seconds: float) -> None:
+    server.script, server.headers = [429], {"Retry-After": header.replace("past", "Sun Nov  6 08:49:37 1994")}
+
+    outcome = post()
+
+    assert isinstance(outcome, RetryAfter)
+    assert outcome.delay == seconds
+
+
+def test_retry_after_accepts_a_date(post: Post, server: Server) -> None:
+    due = datetime.now(UTC) + timedelta(hours=2)
+    server.script, server.headers = [429], {"Retry-After": format_datetime(due, usegmt=True)}
+
+    outcome = post()
+
+    assert isinstance(outcome, RetryAfter)
+    assert 3600 < outcome.delay <= 7200
+
+
+def test_connection_that_the_server_closed(app: App, server: Server) -> None:
+    """If it closed before the request, httpx connects again. If it closes later, the outcome is unknown."""
+    with httpx.Client(verify=TLS) as client:
+
+        @app.effect(key=lambda order: order)
+        def ship(order: int) -> int:
+            return http.send(client, client.build_request("POST", server.url)).status_code
+
+        server.script = ["answer and close", 201, "close after the body"]
+        assert ship(1) == 200
+        assert server.disconnected.wait(60)
+        assert ship(2) == 201
+        with pytest.raises(EffectUnresolvedError):
+            ship(3)
+
+
+@pytest.mark.parametrize("first", ["close after the body", 503, 200])
+def test_transport_cannot_repeat_a_request_that_may_have_been_performed(
+    post: Post, server: Server, first: int | str
+) -> None:
+    server.script = [first]
+
+    assert "turn off its retries" in str(post(transport=Retrying()))
+    assert server.bodies == [b"order"]
+
+
+def test_transport_may_repeat_a_refused_request(post: Post, server: Server) -> None:
+    server.script = [429, 201]
+
+    assert post(transport=Retrying()) == 201
+
+
+def test_refused_connection_of_a_retry_proves_nothing(post: Post, server: Server) -> None:
+    server.script = ["close after the body"]
+
+    assert type(post(transport=Retrying(free_port()))) is httpx.ConnectError
+
+
+def test_connect_error_of_an_unknown_transport_proves_nothing(post: Post) -> None:
+    def fail(_: httpx.Request) -> httpx.Response:
+        raise httpx.ConnectError("connection reset")
+
+    assert type(post(transport=httpx.MockTransport(fail))) is httpx.ConnectError
+
+
+def test_authentication_may_repeat_a_request_after_a_challenge(post: Post, server: Server) -> None:
+    server.script = [401, 200, 201]
+
+    assert post(auth=Token(server.url, is_eager=False)) == 201
+    assert server.bodies == [b"order", b"token", b"order"]
+
+
+@pytest.mark.parametrize("is_eager", [True, False])
+def test_unreachable_token_server_is_not_performed(post: Post, server: Server, is_eager: bool) -> None:
+    server.script = [401]
+
+    assert type(post(auth=Token(unreachable(), is_eager=is_eager))) is NotPerformed
+
+
+def test_refused_token_after_a_server_error_proves_nothing(post: Post, server: Server) -> None:
+    server.script = [500, 403]
+
+    assert type(post(auth=Token(server.url, is_eager=False))) is httpx.HTTPStatusError
+
+
+@pytest.mark.parametrize("status, expected", [(404, http.Rejected), (429, RetryAfter), (500, httpx.HTTPStatusError)])
+def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Server, status: int, expected: type) -> None:
+    events: list[str] = []
+
+    @app.effect(key=lambda: 1, idempotent=True)
+    def ship() -> None:
+        with httpx.Client(verify=TLS, event_hooks={"response": [httpx.Response.raise_for_status]}) as client:
+            extensions = {"trace": lambda event, _: events.append(event)}
+            http.send(client, client.build_request("POST", server.url, extensions=extensions))
+
+    server.script = [status]
+    with pytest.raises((httpx.HTTPStatusError, RetryAfter)) as caught:
+        ship()
+
+    assert caught.type is expected
+    assert "http11.send_request_body.complete" in events
+
+
+def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
+    @app.effect(idempotent=True)
+    def ship() -> None:
+        client: Any = httpx.AsyncClient(verify=TLS)
+        http.send(client, httpx.Request("POST", server.url))
+
+    @app.handler
+    def orders(order: int) -> None:
+        ship()
+
+    job = orders.submit(7, id="7")
+    app.recover()
+
+    assert (job.info().reason, job.info().error) == (
+        "failed",
+        "TypeError: http.send() needs an httpx.Client, not AsyncClient",
+    )

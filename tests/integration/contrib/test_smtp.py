@@ -1,0 +1,333 @@
+"""`journal.contrib.smtp` against an aiosmtpd server that can fail at each step of a session."""
+
+import asyncio
+import contextlib
+import email
+import email.policy
+import smtplib
+import socket
+import sqlite3
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from email.message import EmailMessage
+from typing import Any
+
+import pytest
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import SMTP
+
+from journal import App, EffectUnresolvedError, Job, NotPerformed
+from journal.contrib import smtp, sql
+from journal.testing import ManualClock, fast_forward
+from tests.support.postgres import free_port
+
+STEPS = {"greeting": "220", "EHLO": "250 HELP", "MAIL": "250 sender", "RCPT": "250 recipient", "DATA": "354"}
+"""The start of the normal reply at each step before the message."""
+FINAL = "250 stored"
+
+
+class Session(SMTP):
+    async def push(self, status: Any) -> None:
+        server: Server = self.event_handler
+        fault = next((server.faults.pop(reply) for reply in server.faults if status.startswith(reply)), None)
+        assert isinstance(self.transport, asyncio.Transport)
+        match fault:
+            case None:
+                await super().push(status)
+            case "disconnect":
+                self.transport.abort()
+            case "disconnect in the message":
+                await super().push(status)
+                await self._reader.readline()
+                self.transport.abort()
+            case "stay silent":
+                pass
+            case _:
+                await super().push(fault)
+                if status.startswith("354"):
+                    raise asyncio.CancelledError  # aiosmtpd would now read the message.
+
+
+class Server(Controller):
+    """`faults` replaces, once, the reply that starts with each key."""
+
+    def __init__(self) -> None:
+        super().__init__(self, "127.0.0.1", free_port(), ready_timeout=60)
+        self.faults: dict[str, str] = {}
+        self.envelopes: list[Any] = []
+
+    def factory(self) -> SMTP:
+        return Session(self, hostname="localhost", enable_SMTPUTF8=True)
+
+    def connect(self) -> smtplib.SMTP:
+        timeout = 0.5 if "stay silent" in self.faults.values() else 60
+        return smtplib.SMTP(self.hostname, self.port, "localhost", timeout)
+
+    def messages(self) -> list[Any]:
+        return [email.message_from_bytes(each.content, policy=email.policy.default) for each in self.envelopes]
+
+    async def handle_MAIL(self, _server: SMTP, _session: Any, envelope: Any, address: str, options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        envelope.mail_from, envelope.mail_options = address, options
+        return STEPS["MAIL"]
+
+    async def handle_RCPT(self, _server: SMTP, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        envelope.rcpt_tos.append(address)
+        return STEPS["RCPT"]
+
+    async def handle_DATA(self, _server: SMTP, _session: Any, envelope: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        if not self.faults.get(FINAL, "").startswith(("4", "5")):
+            self.envelopes.append(envelope)
+        return FINAL
+
+
+Send = Callable[..., str]
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    server = Server()
+    server.start()
+    yield server
+    server.stop()
+
+
+@pytest.fixture
+def send(app: App, server: Server) -> Send:
+    @app.effect(key=lambda number: number, exclude=["message", "connection"])
+    def send(message: EmailMessage, connection: Any = server.connect, number: int = 1) -> str:
+        return smtp.send(connection, message)
+
+    return send
+
+
+def new_message(text: str = "Thanks", **headers: str) -> EmailMessage:
+    message = EmailMessage()
+    for name, value in ({"From": "Shop <shop@example.org>", "To": "ann@example.org"} | headers).items():
+        if value:
+            message[name.replace("_", "-")] = value
+    message.set_content(text)
+    return message
+
+
+def submit_call(app: App, effect: Callable[[], object]) -> Job[None]:
+    @app.handler
+    def welcome(user: str) -> None:
+        effect()
+
+    return welcome.submit("ann", id="ann")
+
+
+@pytest.mark.parametrize("fault", ["disconnect", "stay silent", "451 later", "550 never", "garbage"])
+@pytest.mark.parametrize("step", ["greeting", "MAIL", "RCPT", "DATA"])
+def test_failure_before_the_message_is_not_performed(send: Send, server: Server, step: str, fault: str) -> None:
+    server.faults = {STEPS[step]: fault}
+
+    with pytest.raises(NotPerformed):
+        send(new_message())
+    assert server.envelopes == []
+    server.faults.clear()
+    send(new_message())
+    assert len(server.envelopes) == 1
+
+
+@pytest.mark.parametrize("fault", ["disconnect", "stay silent"])
+def test_failed_ehlo_is_not_performed(send: Send, server: Server, fault: str) -> None:
+    server.faults = {STEPS["EHLO"]: fault}
+
+    with pytest.raises(NotPerformed):
+        send(new_message())
+
+
+def test_refused_connection_is_not_performed(send: Send) -> None:
+    with pytest.raises(NotPerformed, match="ConnectionRefusedError"):
+        send(new_message(), lambda: smtplib.SMTP("127.0.0.1", free_port()))
+
+
+def test_disconnect_in_a_long_message_is_not_performed(send: Send, server: Server) -> None:
+    server.faults = {STEPS["DATA"]: "disconnect in the message"}
+
+    def connect() -> smtplib.SMTP:
+        connection = server.connect()
+        assert connection.sock is not None
+        connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        return connection
+
+    with pytest.raises(NotPerformed):
+        send(new_message(f"{'x' * 70}\n" * 100_000), connect)
+
+
+@pytest.mark.parametrize("fault", ["451 later", "554 spam"])
+def test_refused_message_is_not_performed(send: Send, server: Server, fault: str) -> None:
+    server.faults = {FINAL: fault}
+
+    with pytest.raises(NotPerformed, match=f"the server refused the message: {fault}"):
+        send(new_message())
+
+
+@pytest.mark.parametrize(
+    "fault", ["disconnect", "stay silent", "garbage", f"250 {'long' * 3000}"], ids=lambda f: f[:11]
+)
+def test_lost_final_reply_is_an_unknown_outcome(send: Send, server: Server, fault: str) -> None:
+    def connect() -> smtplib.SMTP:
+        connection = server.connect()
+        server.faults = {FINAL: fault}
+        assert connection.sock is not None
+        connection.sock.settimeout(2 if fault == "stay silent" else 60)
+        return connection
+
+    with pytest.raises(EffectUnresolvedError):
+        send(new_message(), connect)
+
+
+@pytest.mark.parametrize("fault", ["disconnect", "500 what"])
+def test_failed_quit_does_not_hide_the_success(send: Send, server: Server, fault: str) -> None:
+    server.faults = {"221": fault}
+
+    assert send(new_message()) == server.messages()[0]["Message-ID"]
+
+
+def test_job_sends_one_message_despite_refusals(app: App, clock: ManualClock, server: Server) -> None:
+    @app.effect
+    async def mail() -> str:
+        return await asyncio.to_thread(smtp.send, server.connect, new_message())
+
+    @app.handler
+    async def welcome(user: str) -> str:
+        return await mail()
+
+    server.faults = {STEPS["greeting"]: "421 busy", STEPS["RCPT"]: "450 greylisted", FINAL: "452 full"}
+    job = welcome.submit("ann", id="ann")
+    fast_forward(app, clock)
+
+    assert [message["Message-ID"] for message in server.messages()] == [job.result()]
+
+
+def test_repeated_attempt_has_the_same_message_id(app: App, server: Server) -> None:
+    message = new_message(Message_ID="<random@example.org>")
+    mail = app.effect(name="mail", key=lambda n: n, idempotent=True)(lambda n: smtp.send(server.connect, message))
+    server.faults = {FINAL: "disconnect"}
+
+    with pytest.raises(smtplib.SMTPServerDisconnected):
+        mail(1)
+    first, second = mail(1), mail(2)
+
+    assert [each["Message-ID"] for each in server.messages()] == [first, first, second]
+    assert first != second
+    assert message["Message-ID"] == "<random@example.org>"
+
+
+@pytest.mark.parametrize(
+    "headers", [{"To": "a@example.org, b@example.org"}, {"Cc": "b@example.org"}, {"To": ""}, {"From": ""}], ids=str
+)
+def test_message_needs_a_sender_and_one_recipient(send: Send, server: Server, headers: dict[str, str]) -> None:
+    with pytest.raises(NotPerformed, match=r"recipients; send it to one address|no sender"):
+        send(new_message(**headers))
+
+    assert server.envelopes == []
+
+
+@pytest.mark.parametrize(
+    "headers, sender, recipient",
+    [
+        ({"To": "", "Bcc": "bob@example.org"}, "shop@example.org", "bob@example.org"),
+        ({"Sender": "bot@example.org"}, "bot@example.org", "ann@example.org"),
+        ({"From": "büro@bücher.example", "To": "jörg@example.org"}, "büro@bücher.example", "jörg@example.org"),
+        (
+            {"Resent-Date": "1 Jan 2026 00:00 +0000", "Resent-From": "a@example.org", "Resent-To": "b@example.org"},
+            "a@example.org",
+            "b@example.org",
+        ),
+    ],
+)
+def test_envelope_follows_the_headers(
+    send: Send, server: Server, headers: dict[str, str], sender: str, recipient: str
+) -> None:
+    send(new_message(**headers))
+
+    (envelope,) = server.envelopes
+    assert (envelope.mail_from, envelope.rcpt_tos) == (sender, [recipient])
+    assert b"Bcc" not in envelope.content
+
+
+def test_text_arrives_unchanged(send: Send, server: Server) -> None:
+    send(new_message(text := "Grüße\n.\n..two\nFrom me\n"))
+
+    assert server.messages()[0].get_content() == text.replace("\n", "\r\n")
+    assert server.envelopes[0].mail_options == ["BODY=8BITMIME"]
+
+
+def test_open_connection_can_be_used_again_after_a_refusal(send: Send, server: Server) -> None:
+    server.faults = {STEPS["RCPT"]: "450 greylisted"}
+    with server.connect() as connection:
+        with pytest.raises(NotPerformed):
+            send(new_message(), connection)
+        send(new_message(), connection)
+
+    assert [envelope.rcpt_tos for envelope in server.envelopes] == [["ann@example.org"]]
+
+
+def test_open_connection_is_closed_after_an_unexpected_reply(send: Send, server: Server) -> None:
+    server.faults = {STEPS["MAIL"]: "garbage"}
+    with server.connect() as connection:
+        with pytest.raises(NotPerformed):
+            send(new_message(), connection)
+
+        assert connection.sock is None
+
+
+def test_threads_can_share_an_open_connection(send: Send, server: Server) -> None:
+    with server.connect() as connection, ThreadPoolExecutor(8) as pool:
+        ids = list(pool.map(lambda number: send(new_message(), connection, number), range(16)))
+
+    assert sorted(message["Message-ID"] for message in server.messages()) == sorted(ids)
+
+
+def test_host_name_instead_of_a_connection_is_rejected(send: Send) -> None:
+    with pytest.raises(EffectUnresolvedError, match="function that returns one, not str"):
+        send(new_message(), "localhost")
+
+
+# The rules for all helpers
+
+
+def test_helper_outside_an_effect_raises(app: App, server: Server) -> None:
+    step = app.step(name="step", key=lambda: 1)(lambda: smtp.send(server.connect, new_message()))
+
+    with pytest.raises(RuntimeError, match=r"smtp\.send\(\) was called outside an effect"):
+        step()
+
+
+def test_helper_in_a_lookup_raises(app: App, clock: ManualClock, server: Server) -> None:
+    """Its `NotPerformed` would make the effect run again."""
+
+    @app.effect
+    def mail() -> str:
+        return smtp.send(server.connect, new_message())
+
+    @mail.reconcile
+    def ask() -> str:
+        return smtp.send(server.connect, new_message(To=""))
+
+    server.faults = {FINAL: "disconnect"}
+    job = submit_call(app, mail)
+    fast_forward(app, clock)
+
+    assert "was called in a lookup" in str(job.info().error)
+    assert len(server.envelopes) == 1
+
+
+def test_second_helper_in_an_attempt_raises(app: App, clock: ManualClock, server: Server) -> None:
+    """Its `NotPerformed` would repeat the first one."""
+
+    @app.effect
+    def mail() -> None:
+        smtp.send(server.connect, new_message())
+        with contextlib.closing(sqlite3.connect(":memory:")) as db, pytest.raises(RuntimeError):
+            sql.once(db, lambda: None)
+        smtp.send(server.connect, new_message(To=""))
+
+    job = submit_call(app, mail)
+    fast_forward(app, clock)
+
+    assert (job.info().reason, len(server.envelopes)) == ("uncertain", 1)
+    assert "has already called smtp.send()" in str([event.error for event in app.journal.history(job.info().key or "")])
