@@ -1,9 +1,6 @@
 """Kill a worker, or let another process act, before and after each of its commits. The recipients judge the result."""
 
-import itertools
 import pathlib
-import shutil
-from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -11,8 +8,9 @@ import pytest
 
 from journal import JobInfo
 from journal._storage.lmdb.store import LmdbStore
+from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around
-from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
+from tests.faults.crash.support.processes import KILLED, Processes
 from tests.faults.crash.support.service import Workspace
 from tests.faults.crash.support.shop import Shop, Version, deliveries, finish
 
@@ -20,50 +18,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 killed_or_resumed = pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "resumed"])
 
 ORDER = "order-1"
-
-
-class Breakpoint(CrashInjector):
-    """Waits for the parent at the chosen point."""
-
-    def reach(self, point: str) -> None:
-        self.count += 1
-        if self.count == self.crash_at:
-            send_to_parent(point)
-            receive_from_parent()
-
-
-def run_to_breakpoint(workspace: Workspace, act: Callable[[Workspace], Any], number: int) -> None:
-    around(LmdbStore, "commit", Breakpoint(number), lambda *_: "a commit")
-    act(workspace)
-    send_to_parent(None)
-
-
-def at_each_commit(
-    processes: Processes,
-    prepared: Workspace,
-    act: Callable[[Workspace], Any],
-    meanwhile: Callable[[Workspace], Any] = lambda _: None,
-    *,
-    is_killed: bool = True,
-) -> Iterator[tuple[Workspace, Any]]:
-    """Stop `act` at each point in a copy of the workspace. Yield the copy and the result of `meanwhile`."""
-    for number in itertools.count(1):
-        workspace = Workspace(shutil.copytree(prepared.directory, f"{prepared.directory}.point-{number}.d"))
-        process = processes.start(run_to_breakpoint, workspace, act, number)
-        if point := process.receive():
-            print(f"point {number}, {point}: {workspace.directory}")
-            result = meanwhile(workspace)
-            if is_killed:
-                assert process.kill() == KILLED
-            else:
-                process.send("resume")
-                process.value()
-            yield workspace, result
-        processes.release(process)
-        shutil.rmtree(workspace.directory)
-        if not point:
-            assert number > 2, "no commit was observed"
-            return
 
 
 def submit(workspace: Workspace) -> None:
