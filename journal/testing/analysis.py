@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from journal import JobInfo
 from journal.testing.report import Violation
 
 UNSETTLED_PHASES: Final = ("intent", "failed")
@@ -33,6 +34,7 @@ class State(msgspec.Struct, frozen=True):
         errors: The reason why each effect in the `intent` or `failed` phase did not finish.
         lookups: The number of `FakeRecipient` lookups for each effect since its delivery.
         faulted: The effects that triggered an injected fault.
+        delayed: A job that still waits for a retry, a grace period or a limit.
     """
 
     deliveries: dict[Any, list[int]]
@@ -42,6 +44,7 @@ class State(msgspec.Struct, frozen=True):
     errors: dict[Any, str]
     lookups: dict[Any, int]
     faulted: set[Any]
+    delayed: JobInfo | None
 
     def matches(self, other: State) -> bool:
         """Compare the outcomes of two states, ignoring unsuccessful retries."""
@@ -137,6 +140,11 @@ def crash_violations(
         elif count < least or is_unsettled:
             category = "lost" if count < least else "unsettled"
             reason = recovered.explain(key)
+            if job := recovered.delayed:
+                reason += (
+                    f"; job {job.id!r} was still waiting ({job.reason}) when the scenario ended, "
+                    "so let fast_forward run for longer"
+                )
         else:
             continue
         yield category, Violation(point, key, count, expected, number, blocked_by, reason)
@@ -146,5 +154,6 @@ def _expected_count(key: Any, baseline: State, ideal: State) -> int:
     """Return the number of deliveries that an effect should have.
 
     This is its count in `ideal`, or in `baseline` if the effect runs only after an injected fault.
+        delayed: A job that still waits for a retry, a grace period or a limit.
     """
     return ideal.count(key) or (baseline.count(key) if key in baseline.phases else 0)

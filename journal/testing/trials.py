@@ -21,6 +21,7 @@ import msgspec
 
 import journal
 from journal import _platform
+from journal.admin import Admin
 from journal.testing.analysis import UNSETTLED_PHASES, State
 from journal.testing.injector import CrashInjector, Trace
 from journal.testing.instrumentation import reconciled_key, watch_steps
@@ -153,7 +154,7 @@ class Runner(msgspec.Struct, frozen=True):
                 key = self.effect_key(recipient_key)
                 deliveries.setdefault(key, []).append(count)
                 lookups[key] += lookup_count
-        records, progress = _read_journal(path)
+        records, progress, delayed = _read_journal(path)
         unsettled = [record for record in records if record.phase in UNSETTLED_PHASES]
         # Later sources are more specific.
         errors: dict[Any, str] = {record.key: "not retried after a restart" for record in unsettled}
@@ -168,6 +169,7 @@ class Runner(msgspec.Struct, frozen=True):
             errors=errors,
             lookups=lookups,
             faulted={self.effect_key(key) for fake in self.fakes for key in fake.faulted_keys()},
+            delayed=delayed,
         )
 
     def _child_main(self, path: str, crash: Crash | None, write: Write) -> None:
@@ -229,10 +231,12 @@ def _describe_failure(result: ProcessResult, timeout: float) -> str:
     return f"terminated with status {result.status}; it must return or call `sys.exit`"
 
 
-def _read_journal(path: str) -> tuple[list[journal.EffectRecord], object]:
-    """Return the effect records and `State.progress`, which is `None` if the journal has not been created."""
+def _read_journal(path: str) -> tuple[list[journal.EffectRecord], object, journal.JobInfo | None]:
+    """Return the effect records, `State.progress` and `State.delayed`. The progress is `None` without a journal."""
     with contextlib.suppress(FileNotFoundError, journal.UnsupportedFormatError), journal.open(path, readonly=True) as j:
         records = list(j.effects())
         attempts = sum(record.attempts for record in records)
-        return records, (attempts, j.stats().operations, [saved.cursor for saved in j.cursors()])
-    return [], None
+        progress = (attempts, j.stats().operations, [saved.cursor for saved in j.cursors()])
+        waiting = Admin(j).jobs(status="waiting").jobs
+        return records, progress, next((job for job in waiting if job.reason in ("retry", "grace", "limit")), None)
+    return [], None, None
