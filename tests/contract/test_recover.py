@@ -1062,11 +1062,13 @@ def test_failure_does_not_record_next_intent(j: Journal, policy: str) -> None:
         assert j.record((name, 2)) is None
 
 
-def test_outcome_that_lost_to_an_operator_does_not_start_the_next_effect(j: Journal) -> None:
+def test_outcome_that_lost_to_an_operator_does_not_start_the_next_effect(open_journal: Any, clock: Any) -> None:
+    j = open_journal(run_timeout=10)
     append(j, "a", "b")
 
     def overrule() -> None:
         j.resolve("first", Uncertain(), expected_position=j.head(), reason="r")
+        clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
         j.resolve("first", NotPerformed("no"), expected_position=j.head(), reason="r")
 
     never = unused()

@@ -153,4 +153,4 @@ def test_invalid_submission_enqueues_nothing(double: Any, postgres_url: str) -> 
         with pytest.raises(connection.DatabaseError, match="does not hold journal"), connection.transaction():
             connection.execute("UPDATE header SET journal_id = 'another'")  # Only this connection sees another journal.
             double.submit(Order(1), id="a", connection=connection)
-    assert sql(postgres_url, "SELECT FROM outbox") == []
+    assert sql(postgres_url, "SELECT 1 FROM outbox") == []
