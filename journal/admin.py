@@ -7,28 +7,17 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 from uuid import UUID
 
+from journal._admin_values import Activity, EffectDetail, HandlerStatus, JobDetail, JobPage, Pause, Status, WorkerInfo
 from journal._codec.keys import check_name
 from journal._core.jobs import changes, children as descendants, messages, pauses
 from journal._core.jobs.reading import Find, JobName, find_job_at
-from journal._core.maintenance import erasure, monitoring, resolution
+from journal._core.maintenance import erasure, monitoring, resolution, search, status as overview
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_int, check_reason, nanoseconds
 from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
-from journal.values import (
-    Accepted,
-    Activity,
-    EffectDetail,
-    HandlerStatus,
-    JobDetail,
-    JobPage,
-    LogEntry,
-    Pause,
-    Status,
-    Uncertain,
-    WorkerInfo,
-)
+from journal.values import Accepted, LogEntry, Uncertain
 from recovery.retry import to_seconds
 
 __all__ = [
@@ -70,7 +59,7 @@ class Admin:
 
     def status(self) -> Status:
         """Count the unfinished jobs and the effects that need attention, and list the workers."""
-        return monitoring.status(self._ctx.store, self._ctx.now())
+        return overview.status(self._ctx.store, self._ctx.now())
 
     def jobs(
         self,
@@ -86,9 +75,7 @@ class Admin:
         `id` must match exactly. To get the next page, pass the previous page's `next` as `after`.
         """
         op_id = None if id is None else _check_id(id)
-        return monitoring.job_page(
-            self._ctx.store, handler=handler, status=status, op_id=op_id, after=after, limit=limit
-        )
+        return search.job_page(self._ctx.store, handler=handler, status=status, op_id=op_id, after=after, limit=limit)
 
     def job(self, handler: str, id: str | UUID) -> JobDetail:
         """Return a job with its operation, effects and timeline."""
@@ -128,7 +115,7 @@ class Admin:
         stream. An erased job no longer counts as completed or cancelled.
         """
         span = nanoseconds(to_seconds(period, "period", allow_zero=False))
-        return monitoring.activity(self._ctx.store, self._ctx.now(), span, check_int(points, "points", 1))
+        return overview.activity(self._ctx.store, self._ctx.now(), span, check_int(points, "points", 1))
 
     def retry(
         self,

@@ -1,233 +1,67 @@
-"""The queries behind `Admin`. Except for `timeline`, none reads more than a bounded number of finished jobs."""
+"""The details of jobs and effects, and the effects that need an operator."""
 
 from __future__ import annotations
 
-import contextlib
-import heapq
-from bisect import bisect_left
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
 from journal import _job_keys as keys
+from journal._admin_values import EffectDetail, JobDetail
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._core.effects import reading as effect_reading
 from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
-from journal._core.jobs import late_successes, reading as job_reading
+from journal._core.jobs import reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
-from journal._core.jobs.pauses import read_pauses
-from journal._core.jobs.reading import JobName, find_job, info_of, read_handlers
-from journal._core.log import outbox
-from journal._core.log.reading import envelopes
+from journal._core.jobs.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
-from journal._job_keys import EVENTS, FINISH_TIMES, JOBS, status_prefix
+from journal._job_keys import EVENTS, JOBS
 from journal._records import (
     ERASED,
     FAILED,
     IDEMPOTENT,
     INTENT,
-    STATUSES,
     UNCERTAIN,
-    UNFINISHED,
     VIA_RECONCILE,
     CallRecord,
-    HandlerRow,
-    JobRecord,
 )
 from journal._store import (
     EFFECTS,
     OPEN,
-    OUTBOX,
-    PAGE_RECORDS,
-    REFUSED,
     STEPS,
     STREAMS,
-    TIME_MAX,
     UNRESOLVED,
     Reader,
     Row,
     Store,
     checked,
     identity_key,
-    pack_u64,
-    prefix_end,
-    read_restored,
     scan_all,
-    scan_valid,
     shorten,
     superseded,
 )
-from journal.errors import JobNotFoundError
-from journal.values import (
-    Activity,
-    EffectDetail,
-    HandlerStatus,
-    JobDetail,
-    JobPage,
-    LogEntry,
-    Pause,
-    Status,
-    WorkerInfo,
-)
+from journal.values import LogEntry
 
-ACTIVITY_JOBS_MAX: Final = 1_000
-"""`activity` reads at most this many finished jobs, and this many operations of each stream."""
 _CALLERS_MAX: Final = 20
 """The maximum number of jobs shown for one effect. Any number of jobs may share a key."""
-
-
-def status(store: Any, now: int) -> Status:
-    """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
-    head, restored = store.head(), read_restored(store)
-    listed = job_reading.read_workers(store).values()
-    workers = [WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in listed]
-    handlers = _handler_statuses(store, read_handlers(store), now)
-    counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
-    phases = [state.record.phase for state in _needing_attention(store)]
-    is_unconfirmed = restored is not None and not restored.confirmed_at
-    ages = [(now - outbox.entry_of(row).at) / 1e9 for row in islice(_recorded(store, OUTBOX, 1, 0), 1)]
-    duplicates = sum(1 for _ in late_successes.read_duplicates(store))
-    pauses = [Pause(p.kind, p.name, p.at, p.actor, p.note) for p in read_pauses(store) if p.state == "paused"]
-    refused = store.count(REFUSED)
-    return Status(
-        at=now,
-        head=head,
-        needs_operator=bool(counts["parked"] or phases or duplicates or refused or is_unconfirmed),
-        backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
-        uncertain=phases.count(UNCERTAIN),
-        stalled=len(phases) - phases.count(UNCERTAIN),
-        outbox=store.count(OUTBOX),
-        outbox_seconds=max([0.0, *ages]),
-        refused=refused,
-        restore_unconfirmed=is_unconfirmed,
-        handlers=handlers,
-        workers=workers,
-        overdue=sum(len(worker.overdue) for worker in listed),
-        duplicates=duplicates,
-        pauses=pauses,
-        **counts,
-    )
-
-
-def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:
-    due_since = dict.fromkeys(handlers, now)
-    for job in chain(_first_ready(store), _overdue_timers(store, now)):
-        due_since[job.handler] = min(due_since.get(job.handler, now), job.ready_at or job.due_at or job.at)
-    return [_handler_status(store, name, saved, due_since[name], now) for name, saved in handlers.items()]
-
-
-def _first_ready(reader: Reader) -> Iterator[JobRecord]:
-    """Yield the first job of each lane."""
-    start = keys.READY
-    while rows := job_reading.first_rows(reader, keys.READY, 1, start):
-        yield rows[0].record
-        start = prefix_end(keys.lane_prefix(rows[0].record))
-
-
-def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
-    """Yield the jobs whose deadlines passed first, and that no worker has made ready."""
-    rows = islice(scan_valid(reader, keys.TIMERS, keys.TIMERS + pack_u64(max(now, 0))), PAGE_RECORDS)
-    return (row.record for row in rows if isinstance(row.record, JobRecord) and row.record.status == "waiting")
-
-
-def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
-    counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
-    times = [due_since]
-    times += [
-        row.record.ready_at or row.record.at
-        for row in islice(_recorded(store, status_prefix("pending", name), 1, 0), 1)
-    ]
-    if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:
-        # Beyond the first page, a job counts as pending until a worker has seen its delay.
-        delayed = sum(job.status == "waiting" for job in first)
-        counts["waiting"] += delayed
-        counts["pending"] += _count_unrecorded(store, first) - delayed
-        times += [job.due_at or job.submitted_at for job in first]
-    return HandlerStatus(name, saved.stream, backlog_seconds=(now - min(times)) / 1e9, **counts)
-
-
-def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
-    """Return the number of a handler's jobs that have no record, given the first page of them."""
-    if len(first) < PAGE_RECORDS:
-        return len(first)
-    job = first[-1]
-    (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
-    later = read_stream(reader, job.stream)[1] - operation.record.sequence if operation else 0
-    for status in STATUSES:
-        later -= sum(1 for _ in _recorded(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1))
-    return len(first) + max(later, 0)
-
-
-def _recorded(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[Row]:
-    return scan_valid(reader, prefix + pack_u64(start), prefix_end(prefix), page)
-
-
-def _backlog(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row]:
-    return job_reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
-
-
-def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, after: Any, limit: Any) -> JobPage:
-    """Return one page of the jobs that match the filters. See `Admin.jobs`."""
-    check_int(limit, "limit", 1)
-    if status not in (None, *STATUSES):
-        raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
-    position, separator, last_name = str(after or f"{reader.head() + 1}:").partition(":")
-    if not (position.isdecimal() and separator and int(position) < 1 << 62):
-        raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
-    handlers = read_handlers(reader) if handler is None else {handler: job_reading.find_handler(reader, handler)}
-    statuses = [status] if status else STATUSES
-    sources: list[Any] = []
-    for name, saved in handlers.items():
-        end = int(position) + (name < last_name)
-        if op_id is not None:
-            with contextlib.suppress(JobNotFoundError):
-                row = find_job(reader, JobName(name, op_id))
-                sources.append([row] if row.record.status in statuses and row.record.operation < end else [])
-            continue
-        reads = [partial(_recorded, reader, status_prefix(each, name)) for each in statuses]
-        sources += [_newest_first(read, end, limit + 1) for read in reads]
-        if "pending" in statuses or "waiting" in statuses:
-            backlog = _newest_first(partial(_backlog, reader, name, saved.stream), end, limit + 1)
-            sources.append(row for row in backlog if row.record.status in statuses)
-    merged = heapq.merge(*sources, key=lambda row: (row.record.operation, row.record.handler), reverse=True)
-    jobs = [info_of(row) for row in islice(merged, limit + 1)]
-    following = f"{jobs[-2].operation_position}:{jobs[-2].handler}" if len(jobs) > limit else None
-    return JobPage(jobs[:limit], following)
-
-
-def _newest_first(read: Callable[[int, int], Iterator[Row]], end: int, page: int) -> Iterator[Row]:
-    """Yield the jobs whose operations precede position `end`, newest first.
-
-    `read(page, start)` scans only forwards, so this reverses ranges of positions that have fewer than `page` jobs.
-    """
-    width = end
-    while end:
-        start = max(0, end - width)
-        rows = [row for row in islice(read(page, start), page) if row.record.operation < end]
-        if len(rows) == page:  # The window may hold more. Estimate the width of one that fits.
-            width = min(width // 2, rows[-1].record.operation - rows[0].record.operation)
-        else:
-            yield from reversed(rows)
-            end, width = start, width * (2 if rows else 8)
 
 
 def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit: Any) -> list[EffectDetail]:
     """Return the effects that need an operator. See `Admin.attention`."""
     limit = None if limit is None else check_int(limit, "limit", 1)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
-    states = sorted(_needing_attention(store), key=lambda state: state.record.key)
+    states = sorted(needing_attention(store), key=lambda state: state.record.key)
     found = (
         _effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start)
     )
     return list(islice((effect for effect in found if name in (None, effect.name)), limit))
 
 
-def _needing_attention(store: Store) -> Iterator[Row]:
+def needing_attention(store: Store) -> Iterator[Row]:
     blocked = checked(scan_all(store, keys.WAITERS + keys.Topic.RESOLUTION))
     retried = {row.record.effect for row in blocked if row.record.status == "waiting"}
     is_alive = cache(partial(job_reading.is_alive, store))
@@ -358,37 +192,3 @@ def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
         if state
         else []
     )
-
-
-def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
-    """Return `points` samples of the activity in the last `span` nanoseconds. See `Admin.activity`."""
-    start, handlers = now - span, read_handlers(store)
-    rows = scan_valid(store, FINISH_TIMES, FINISH_TIMES + pack_u64(TIME_MAX - max(start, 0)))
-    finished = [row.record for row in islice(rows, ACTIVITY_JOBS_MAX)]
-    submitted = [_submission_times(store, saved, start) for saved in handlers.values()]
-    for times in (*submitted, [job.at for job in finished]):
-        if len(times) >= ACTIVITY_JOBS_MAX:
-            start = max(start, min(times))
-    width = max(1, (now - start) // points)
-    events = [("submitted", at) for at in chain(*submitted)]
-    events += [(job.status, job.at) for job in finished if job.handler in handlers]
-    counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
-    current = _handler_statuses(store, handlers, now)
-    unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
-    for age in range(points):
-        added, completed, cancelled = (counts[kind, age] for kind in ("submitted", "completed", "cancelled"))
-        series.append(Activity(now - (age + 1) * width, now - age * width, added, completed, cancelled, unfinished))
-        unfinished = max(0, unfinished - added + completed + cancelled)
-    return series[::-1]
-
-
-def _submission_times(reader: Reader, handler: HandlerRow, since: int) -> list[int]:
-    """Return the times of a handler's latest operations. A binary search finds the first of them."""
-    epoch, sequence = read_stream(reader, handler.stream)
-
-    def is_recent(after: int) -> bool:
-        first = next(envelopes(reader, handler.stream, after, 1), None)
-        return first is None or (first.at > since and first.sequence > sequence - ACTIVITY_JOBS_MAX)
-
-    after = bisect_left(range(reader.head()), True, lo=max(handler.start, epoch.start), key=is_recent)
-    return [each.at for each in islice(envelopes(reader, handler.stream, after), ACTIVITY_JOBS_MAX)]
