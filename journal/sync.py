@@ -741,8 +741,12 @@ class Journal(JournalBase):
         check_bool(deep, "deep")
         if deep and self._handle.hooks.reducer is None:
             raise TypeError("verify(deep=True) needs a reducer; open the journal with state=journal.Reducer(...)")
-        findings = chain(self._store.verify(), self._check_snapshots() if deep else ())
+        findings = chain(self._store.verify(), self._check_outbox(), self._check_snapshots() if deep else ())
         return self._iterate([finding] for finding in findings)
+
+    def _check_outbox(self) -> Iterator[values.Finding]:
+        """Check the outbox of a remote store. In a copy of it, the entries are only carried along."""
+        return outbox.find_malformed(self._store) if self._store.is_remote else iter(())
 
     def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
         """Write a consistent copy to a missing or empty directory, and return its last position.

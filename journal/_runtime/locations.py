@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from journal._core.log import outbox
 from journal._runtime.handle import check_directory, checked_clock, import_postgres, is_postgres_url
 from journal._storage import transfer
 from journal._storage.lmdb import backup as lmdb_backup, migration as lmdb_migration
@@ -69,7 +70,9 @@ def verify(path: str | os.PathLike[str]) -> Iterator[Finding]:
     """
     if is_postgres_url(path):
         with _endpoint(path, readonly=True) as endpoint:
-            return iter(endpoint.verify())
+            findings = list(endpoint.verify())
+            with endpoint.read() as reader:
+                return iter([*findings, *outbox.find_malformed(reader)])
     return verify_directory(check_directory(path))
 
 

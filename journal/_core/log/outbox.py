@@ -34,7 +34,7 @@ from journal.errors import (
     OperationRefusedError,
     error_text,
 )
-from journal.values import OutboxEntry
+from journal.values import Finding, OutboxEntry
 
 _REFUSALS: Final = (
     CorruptRecordError,
@@ -48,6 +48,8 @@ _REFUSALS: Final = (
     ValueRejectedError,
 )
 """Errors that concern one entry or stream, and so must not hold up the others. `TypeError` comes from a faulty hook."""
+
+_MALFORMED: Final = "the entry is malformed"
 
 _Entries = list[tuple[bytes, OutboxRow]]
 
@@ -74,8 +76,21 @@ def entry_of(row: _store.Row[None]) -> OutboxRow:
         if row.problem is not None:
             raise
         problem = error if isinstance(error, ValueRejectedError) else "enqueue only through this library"
-        return msgspec.structs.replace(entry, payload=b"null", reason=f"the entry is malformed: {problem}")
+        return msgspec.structs.replace(entry, payload=b"null", reason=f"{_MALFORMED}: {problem}")
     return entry
+
+
+def _is_malformed(entry: OutboxRow) -> bool:
+    return (entry.reason or "").startswith(_MALFORMED)
+
+
+def find_malformed(reader: _store.Reader) -> Iterator[Finding]:
+    """Yield a `Finding` for each malformed entry, whether it is waiting or has been refused."""
+    for table in (_store.OUTBOX, _store.REFUSED):
+        for row in _store.scan_valid(reader, table, _store.prefix_end(table)):
+            if _is_malformed(entry_of(row)):
+                problem = "is malformed; once a worker has refused it, delete it with `journal outbox discard`"
+                yield Finding("outbox", None, f"entry {int.from_bytes(row.key[1:])} {problem}")
 
 
 def first_page(reader: _store.Reader) -> list[_store.Row[None]]:
@@ -220,7 +235,10 @@ def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
         (row,) = reader.get([_store.REFUSED + suffix])
         if row is None:
             return _store.Write()
-        again = _store.encode(replace(entry_of(row), reason=None)) if retry else None
+        entry = entry_of(row)
+        if not _is_malformed(entry):  # That has lost its content, so it must be refused again.
+            entry = replace(entry, reason=None)
+        again = _store.encode(entry) if retry else None
         return _store.Write(
             rows=[(row.key, None), (_store.OUTBOX + suffix, again)], space_class=_store.SpaceClass.CLEANUP
         )
