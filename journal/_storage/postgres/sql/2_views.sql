@@ -12,7 +12,8 @@ RETURN ('x' || lpad(encode(data, 'hex'), 16, '0'))::bit(64)::bigint;
 CREATE OR REPLACE FUNCTION :schema.to_time(nanoseconds bigint) RETURNS timestamptz LANGUAGE sql IMMUTABLE
 RETURN to_timestamp(nanoseconds / 1e9);
 
--- Split a record, a MessagePack array of scalars, into its tag and its fields. Numbers stay big-endian.
+-- Split a record, a MessagePack array, into its tag and its fields. Numbers stay big-endian, and a nested array stays
+-- encoded.
 CREATE OR REPLACE FUNCTION :schema.unpack(stored bytea) RETURNS bytea[] LANGUAGE plpgsql IMMUTABLE STRICT
 SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -21,11 +22,26 @@ DECLARE
     marker integer;
     prefix integer;
     size integer;
+    nested_at integer;
+    nested integer := 0;  -- the values that the current field still lacks
     fields bytea[];
 BEGIN
     WHILE done < length(body) LOOP
         marker := get_byte(body, done);
-        IF marker BETWEEN 160 AND 191 THEN  -- fixstr
+        IF nested > 0 THEN
+            nested := nested - 1;
+        ELSE
+            nested_at := CASE WHEN marker BETWEEN 144 AND 159 OR marker IN (220, 221) THEN done END;
+        END IF;
+        IF marker BETWEEN 144 AND 159 THEN  -- fixarray
+            prefix := 1;
+            size := 0;
+            nested := nested + marker - 144;
+        ELSIF marker IN (220, 221) THEN  -- array
+            prefix := 1 + (2 << (marker - 220));
+            size := 0;
+            nested := nested + :schema.to_bigint(substr(body, done + 2, prefix - 1));
+        ELSIF marker BETWEEN 160 AND 191 THEN  -- fixstr
             prefix := 1;
             size := marker - 160;
         ELSIF marker BETWEEN 204 AND 211 THEN  -- uint, int
@@ -38,7 +54,11 @@ BEGIN
             prefix := 0;
             size := 1;
         END IF;
-        fields := array_append(fields, CASE WHEN marker <> 192 THEN substr(body, done + prefix + 1, size) END);
+        IF nested_at IS NULL THEN
+            fields := array_append(fields, CASE WHEN marker <> 192 THEN substr(body, done + prefix + 1, size) END);
+        ELSIF nested = 0 THEN
+            fields := array_append(fields, substr(body, nested_at + 1, done + prefix + size - nested_at));
+        END IF;
         done := done + prefix + size;
     END LOOP;
     RETURN fields;
@@ -68,6 +88,54 @@ FROM :schema.map JOIN :schema.effect_events AS event USING (position)
 WHERE (map.key >= E'\\x30' AND map.key < E'\\x31' OR map.key >= E'\\x70' AND map.key < E'\\x71')  -- EFFECTS and OPEN
     AND phase <> 'cleared';
 COMMENT ON VIEW :schema.effects IS 'The current record of each effect.';
+
+CREATE OR REPLACE FUNCTION :schema.to_labels(pairs bytea) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (
+    SELECT coalesce(jsonb_object_agg(:schema.to_text(label[1]), :schema.to_text(label[2])), '{}')
+    FROM unnest(:schema.unpack(pairs)) AS pair, :schema.unpack(pair) AS label);
+
+-- A job has no record until a worker has seen it. Its labels, delay and parent then follow its operation in the log.
+CREATE OR REPLACE VIEW :schema.jobs AS
+WITH handlers AS (
+    SELECT substr(saved.key, 2) AS name, field[1] AS stream,
+        greatest(:schema.to_bigint(field[2]), :schema.to_bigint((:schema.unpack(cursor.value))[1])) AS seen
+    FROM :schema.map AS saved CROSS JOIN :schema.unpack(saved.value) AS field
+        LEFT JOIN :schema.map AS cursor ON cursor.key = E'\\x02'::bytea || 'handler:'::bytea || substr(saved.key, 2)
+    WHERE saved.key >= E'\\x06' AND saved.key < E'\\x07'  -- HANDLERS
+), backlog AS MATERIALIZED (
+    SELECT name, log.stream, position, at, field[3] AS epoch, field[4] AS op_id
+    FROM handlers JOIN :schema.log ON log.stream = handlers.stream AND position > seen, :schema.unpack(body) AS field
+    WHERE field[8] <> '' AND NOT EXISTS (
+        SELECT FROM :schema.map WHERE key = E'\\x29'::bytea || int8send(log.position)
+            || substr(int4send(length(name)), 4) || name)
+), options AS MATERIALIZED (
+    SELECT kind, :schema.unpack(body) AS field FROM :schema.log
+    WHERE position > (SELECT min(position) FROM backlog) AND kind IN ('durability/labels', 'durability/submission')
+)
+SELECT :schema.to_text(field[2]) AS handler, :schema.to_text(field[5]) AS id, :schema.to_text(field[10]) AS status,
+    :schema.to_text(field[17]) AS reason, :schema.to_text(field[18]) AS error,
+    :schema.to_text(nullif(field[19], ''))::json AS result, :schema.to_labels(field[46]) AS labels,
+    :schema.to_text(nullif(substr(field[47], 10), '')) AS parent_handler,
+    :schema.to_text(nullif(field[48], '')) AS parent_id,
+    CASE WHEN field[10] = 'running' THEN :schema.to_text(field[26]) END AS worker,
+    :schema.to_bigint(field[13]) AS failures, :schema.to_time(:schema.to_bigint(field[7])) AS submitted_at,
+    :schema.to_time(at) AS updated_at,
+    CASE WHEN field[10] = 'waiting' THEN :schema.to_time(:schema.to_bigint(field[16])) END AS due_at,
+    :schema.to_bigint(field[6]) AS operation_position
+FROM :schema.map JOIN :schema.log USING (position), :schema.unpack(body) AS field
+WHERE map.key >= E'\\x29' AND map.key < E'\\x2a' AND kind IN ('durability/job', 'durability/park')  -- JOBS
+UNION ALL
+SELECT :schema.to_text(name), :schema.to_text(op_id), CASE WHEN not_before IS NULL THEN 'pending' ELSE 'waiting' END,
+    CASE WHEN not_before IS NOT NULL THEN 'delay' END, NULL, NULL, :schema.to_labels(labels.field[8]),
+    :schema.to_text(nullif(substr(submission.field[8], 10), '')), :schema.to_text(nullif(submission.field[9], '')),
+    NULL, 0, :schema.to_time(at), :schema.to_time(at), :schema.to_time(not_before), position
+FROM backlog
+    LEFT JOIN options AS labels ON labels.kind = 'durability/labels'
+        AND (labels.field[2], labels.field[4], labels.field[5]) = (name, epoch, op_id)
+    LEFT JOIN options AS submission ON submission.kind = 'durability/submission'
+        AND (submission.field[2], submission.field[3], submission.field[4]) = (stream, epoch, op_id),
+    nullif(:schema.to_bigint(submission.field[7]), 0) AS not_before;
+COMMENT ON VIEW :schema.jobs IS 'The current state of each job.';
 
 -- A commit counts as a heartbeat. After a server start, owners get the full period to reconnect.
 CREATE OR REPLACE VIEW :schema.liveness AS
