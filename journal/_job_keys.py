@@ -37,6 +37,7 @@ LIMITS: Final = b"\x39"  # count -> LimitRecord, while the count is in use
 HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds a slot
 SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
 ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
+FAILING: Final = b"\x3e"  # job -> JobRecord, while it is unfinished and has an error
 
 JOB_TABLES: Final = {
     WAITERS: "waiters",
@@ -63,6 +64,7 @@ JOB_TABLES: Final = {
     HOLDERS: "holders",
     SATURATED: "saturated",
     ISOLATED: "isolated",
+    FAILING: "failing",
 }
 
 PRIORITY_MAX: Final = (1 << 63) - 1
@@ -294,6 +296,8 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
         yield CLAIMS + key
     if job.is_isolated:
         yield ISOLATED
+    if job.error and not is_finished:
+        yield FAILING + key
     if is_finished and job.result != ERASED:
         yield FINISH_TIMES + pack_u64(TIME_MAX - job.at) + key
 

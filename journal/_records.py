@@ -208,6 +208,22 @@ CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch"]
 Labels = tuple[tuple[str, str], ...]
 
 
+class Divergence(Stored, frozen=True):
+    """The effect or submission that a replay did not reach, and the one that it was about to make instead.
+
+    Attributes:
+        new_kind: `None` if the job was about to complete.
+        new_arguments: As in `CallRecord`. Those of the missing call are in its own record.
+    """
+
+    missing_kind: CallKind
+    missing_key: bytes
+    new_kind: CallKind | None = None
+    new_key: bytes = b""
+    new_name: str = ""
+    new_arguments: bytes | None = None
+
+
 class JobRecord(Stored, frozen=True, tag=7):
     """One change of a job, which holds the job's complete state.
 
@@ -247,6 +263,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
         root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent.
         cancels_children: Whether the job's descendants still have to be cancelled.
+        divergence: Why the job is parked as `diverged`.
     """
 
     handler: str
@@ -298,6 +315,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     parent_id: str = ""
     root: int = 0
     cancels_children: bool = False
+    divergence: Divergence | None = None
 
 
 class CallRecord(Stored, frozen=True, tag=8):
@@ -581,6 +599,12 @@ class HandlerRow(Stored, frozen=True):
     start: int
 
 
+class EffectRow(Stored, frozen=True):
+    """An effect, as the last app that saved it has declared it."""
+
+    has_lookup: bool
+
+
 class WorkerRow(Stored, frozen=True):
     """A background worker. The row counts only while its owner is alive.
 
@@ -588,6 +612,8 @@ class WorkerRow(Stored, frozen=True):
         opened_after: The last position of the log when the worker's process opened the app.
         declared: The result of `declaration` for each of the app's effects and steps.
         overdue: The `job_key` of each of its jobs that is past a `run_timeout`, or cancelled and still running.
+        limits: The name, concurrency, rate and period of each of the app's limits.
+        is_full: The value of `Store.is_full` in the worker's process.
     """
 
     owner: int
@@ -599,6 +625,8 @@ class WorkerRow(Stored, frozen=True):
     opened_after: int = 0
     declared: tuple[str, ...] = ()
     overdue: tuple[bytes, ...] = ()
+    limits: tuple[tuple[str, int, int, int], ...] = ()
+    is_full: bool = False
 
 
 class OutboxRow(Stored, frozen=True):

@@ -60,7 +60,7 @@ DELETIONS: Final = b"\x04"  # stream -> DeletionRow
 PASSED: Final = b"\x05"  # position of an operation + key -> the encoded key of the effect that `recover` passed
 HANDLERS: Final = b"\x06"  # name -> HandlerRow
 WORKERS: Final = b"\x07"  # random ID -> WorkerRow
-EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> nothing of interest
+EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> EffectRow
 WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it
 OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
 REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
@@ -318,6 +318,9 @@ class Store(Reader, Protocol):
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         """Return the status of an owner, or `None` if it has certainly ended."""
+
+    def is_full(self) -> bool:
+        """Return whether this handle's last new work was refused for lack of space, or a local disk is full."""
 
     def in_transaction(self) -> bool:
         """Return whether the calling thread is inside a transaction of this store, as a signal handler can be."""

@@ -1,6 +1,7 @@
-"""Text formatting shared by the command line and the web interface."""
+"""Text formatting and parsing, shared by the command line and the web interface."""
 
 import json
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
 
@@ -52,3 +53,33 @@ def format_duration(nanoseconds: int) -> str:
     while not parts[0][0]:
         parts.pop(0)
     return " ".join(f"{count:,} {unit}" for count, unit in parts[:2] if count)
+
+
+def format_count(count: int, noun: str) -> str:
+    """Format a number with a noun whose plural ends in "s"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def parse_labels(texts: Iterable[str]) -> dict[str, str]:
+    """Parse labels of the form `name=value`. Raise `ValueError` if one has another form, or repeats a name."""
+    labels: dict[str, str] = {}
+    for text in texts:
+        name, separator, value = text.partition("=")
+        if not (name and separator):
+            raise ValueError(f"invalid label {text!r}; write it as NAME=VALUE, such as customer=cus_7")
+        if labels.setdefault(name, value) != value:
+            raise ValueError(f"label {name!r} has two values, so no job can match; pass one of them")
+    return labels
+
+
+def format_bounds(concurrency: int | None, rate: tuple[int, float] | None) -> str:
+    """Format the bounds of a limit."""
+    bounds = [f"{concurrency:,} at once"] if concurrency else []
+    if rate:
+        bounds.append(f"{rate[0]:,} per {format_duration(round(rate[1] * 1e9))}")
+    return ", ".join(bounds)
+
+
+def format_schedule(when: str | int, timezone: str) -> str:
+    """Format a cron expression with its time zone, or an interval in seconds."""
+    return f"{when} ({timezone})" if isinstance(when, str) else f"every {format_duration(when * _BILLION)}"

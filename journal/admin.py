@@ -2,19 +2,42 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections.abc import Callable
+from datetime import UTC, timedelta, tzinfo
 from functools import partial
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, Unpack
 from uuid import UUID
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from journal._admin_values import Activity, EffectDetail, HandlerStatus, JobDetail, JobPage, Pause, Status, WorkerInfo
-from journal._codec.keys import check_name
-from journal._core.jobs import changes, children as descendants, messages, pauses
+from journal._admin_values import (
+    Activity,
+    Applied,
+    Call,
+    Duplicate,
+    EffectDetail,
+    FailureGroup,
+    HandlerStatus,
+    JobDetail,
+    JobFilter,
+    JobPage,
+    LimitStatus,
+    Pause,
+    Preview,
+    RunningCall,
+    ScheduleStatus,
+    Status,
+    Traceback,
+    UnconfirmedRestore,
+    WorkerInfo,
+)
+from journal._codec.keys import check_name, encode_key
+from journal._core.jobs import changes, children as descendants, late_successes, messages, pauses, schedules
 from journal._core.jobs.reading import Find, JobName, find_job_at
-from journal._core.maintenance import erasure, monitoring, resolution, search, status as overview
+from journal._core.maintenance import bulk, erasure, failures, monitoring, resolution, search, status as overview
+from journal._core.maintenance.search import check_id
 from journal._core.requests import Steps
-from journal._core.validation import check_bool, check_int, check_reason, nanoseconds
-from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX
+from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
+from journal._limits import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
 from journal.values import Accepted, LogEntry, Uncertain
@@ -23,12 +46,23 @@ from recovery.retry import to_seconds
 __all__ = [
     "Activity",
     "Admin",
+    "Applied",
+    "Call",
+    "Duplicate",
     "EffectDetail",
+    "FailureGroup",
     "HandlerStatus",
     "JobDetail",
+    "JobFilter",
     "JobPage",
+    "LimitStatus",
     "Pause",
+    "Preview",
+    "RunningCall",
+    "ScheduleStatus",
     "Status",
+    "Traceback",
+    "UnconfirmedRestore",
     "WorkerInfo",
 ]
 
@@ -58,24 +92,30 @@ class Admin:
         self._ctx = journal._ctx
 
     def status(self) -> Status:
-        """Count the unfinished jobs and the effects that need attention, and list the workers."""
-        return overview.status(self._ctx.store, self._ctx.now())
+        """Count the unfinished jobs and the effects that need attention, and list workers, limits and schedules."""
+        return overview.status(self._ctx.store, self._ctx.now(), _find_zone)
 
-    def jobs(
-        self,
-        *,
-        handler: str | None = None,
-        status: str | None = None,
-        id: str | UUID | None = None,
-        after: str | None = None,
-        limit: int = 50,
-    ) -> JobPage:
-        """List jobs, most recently submitted first.
+    def failures(self) -> list[FailureGroup]:
+        """Group the parked and retrying jobs by cause. Parked jobs come first, and then larger groups.
 
-        `id` must match exactly. To get the next page, pass the previous page's `next` as `after`.
+        Only the oldest 10,000 such jobs are counted. The filter `group` selects all.
         """
-        op_id = None if id is None else _check_id(id)
-        return search.job_page(self._ctx.store, handler=handler, status=status, op_id=op_id, after=after, limit=limit)
+        return failures.failure_groups(self._ctx.store)
+
+    def jobs(self, *, after: str | None = None, limit: int = 50, **filters: Unpack[JobFilter]) -> JobPage:
+        """List the jobs that match a `JobFilter`, most recently submitted first.
+
+        Children are listed in the order of their submission, and a search by `prefix` in the order of the IDs.
+
+        To get the next page, pass the previous page's `next` as `after`. If you combine filters that few jobs match, a
+        page may be short or empty although `next` is set.
+        """
+        store = self._ctx.store
+        return search.job_page(store, search.select(store, filters), after, limit, self._ctx.now())
+
+    def label_names(self) -> list[str]:
+        """Return the names of the labels in a random sample of 256 jobs that have any."""
+        return search.label_names(self._ctx.store)
 
     def job(self, handler: str, id: str | UUID) -> JobDetail:
         """Return a job with its operation, effects and timeline."""
@@ -87,7 +127,7 @@ class Admin:
         An effect is included if `Journal.recover` linked it to the operation, or if its key comes from
         `Committed.effect_key`. This method is for journals without an `App`. It reads all streams and effects.
         """
-        return monitoring.timeline(self._ctx.store, _check_id(op_id))
+        return monitoring.timeline(self._ctx.store, check_id(op_id))
 
     def attention(
         self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
@@ -107,6 +147,14 @@ class Admin:
     def effect(self, key: Key) -> EffectDetail | None:
         """Return an effect in any phase, or `None` if the key is new. Raise `EffectPrunedError` if it was pruned."""
         return monitoring.effect(self._ctx.store, key)
+
+    def tracebacks(self, key: Key) -> list[Traceback]:
+        """Return the failed attempts and lookups of an `App` effect, oldest first. For a job, see `JobDetail`."""
+        return monitoring.effect_tracebacks(self._ctx.store, key)
+
+    def duplicates(self) -> list[Duplicate]:
+        """List the known duplicates that no operator has acknowledged, oldest first."""
+        return monitoring.duplicates(self._ctx.store)
 
     def activity(self, period: float | timedelta = 3600, *, points: int = 60) -> list[Activity]:
         """Return job counts for equal intervals of the last `period` seconds, oldest first.
@@ -149,6 +197,47 @@ class Admin:
         steps = cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
+    def preview(self, action: Literal["retry", "cancel"], **filters: Unpack[JobFilter]) -> Preview:
+        """Count the jobs that match a `JobFilter` and can be retried or cancelled. Pass the result to `apply`."""
+        return bulk.preview(self._ctx.store, action, filters, self._ctx.now())
+
+    def apply(
+        self,
+        preview: Preview,
+        *,
+        actor: str,
+        reason: str,
+        accept_changes: bool = False,
+        progress: Callable[[int], object] | None = None,
+    ) -> Applied:
+        """Retry or cancel the jobs of a preview. A job that has changed since, or is new, is left alone.
+
+        The jobs are changed in batches. If the call is interrupted, repeat it with the same preview. `progress` is
+        called with the number of jobs done so far, and `accept_changes` is as for `retry`.
+        """
+        if not isinstance(preview, Preview):
+            raise TypeError(f"preview must be the result of Admin.preview(), not {preview!r}")
+        check_bool(accept_changes, "accept_changes")
+        if progress is not None:
+            check_function(progress, "progress", ("done",))
+        steps = bulk.apply(self._ctx, preview, actor, reason, accept_changes=accept_changes, progress=progress)
+        names = ", ".join(name for name, value in preview.filters.items() if value)  # Their values may be content.
+        return self._act(f"{preview.action}_all", steps, actor, reason, filters=names)
+
+    def run_schedule(self, name: str, *, actor: str, reason: str, expected_position: int | None = None) -> str | None:
+        """Add a job to a schedule, with the current time as its tick, and return the job's ID.
+
+        The regular ticks do not move, and `overlap=False` does not hold the job back. The reason is only logged.
+
+        Returns:
+            `None` if the schedule has a job after `expected_position`, or was already run by hand in this second.
+
+        Raises:
+            ValueError: The schedule is unknown.
+        """
+        steps = schedules.run_now(self._ctx, self.journal._handle.hooks, name, actor, expected_position)
+        return self._act("run", steps, actor, reason, handler=name)
+
     def pause(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
         """Stop the executions of a handler, or the attempts of an effect, from starting in any process.
 
@@ -164,9 +253,19 @@ class Admin:
         steps = pauses.set_paused(self._ctx, kind, name, is_paused=True, actor=actor, note=reason)
         return self._act("pause", steps, actor, reason, target=f"{kind} {name}")
 
-    def resume(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
-        """End a `pause`. Return `False` if there was none."""
-        steps = pauses.set_paused(self._ctx, kind, name, is_paused=False, actor=actor, note=reason)
+    def resume(
+        self,
+        kind: Literal["handler", "effect"],
+        name: str,
+        *,
+        actor: str,
+        reason: str,
+        expected_position: int | None = None,
+    ) -> bool:
+        """End a `pause`. Return `False` if there is none, or it is not the one at `expected_position`."""
+        steps = pauses.set_paused(
+            self._ctx, kind, name, is_paused=False, actor=actor, note=reason, position=expected_position
+        )
         return self._act("resume", steps, actor, reason, target=f"{kind} {name}")
 
     def deliver(
@@ -201,7 +300,8 @@ class Admin:
     ) -> None:
         """Record an operator's decision about an effect, like `Journal.resolve`.
 
-        The reason is stored as `<reason> (by <actor>)`.
+        The reason is stored as `<reason> (by <actor>)`. **If you record `NotPerformed` for an effect that did happen, or
+        whose request is still on its way, it happens twice.**
 
         If the outcome is `NotPerformed` and a job is blocked on the effect, that job runs the effect again under its
         retry policy. If there is no such job, `resend=True` makes a worker attempt the effect exactly once more, from
@@ -218,10 +318,47 @@ class Admin:
             ValueError: `resend` is combined with another outcome.
         """
         check_bool(resend, "resend")
-        if expected_position is None:
-            expected_position = record.position if (record := self.journal.record(key)) else 0
-        steps = resolution.resolve(self._ctx, key, outcome, expected_position, f"{reason} (by {actor})", resend=resend)
+        position = self._position_of(key, expected_position)
+        steps = resolution.resolve(self._ctx, key, outcome, position, f"{reason} (by {actor})", resend=resend)
         self._act("resend" if resend else "resolve", steps, actor, reason, key=key)
+
+    def check_resolve(
+        self,
+        key: Key,
+        outcome: Accepted[Any] | Uncertain | NotPerformed,
+        *,
+        resend: bool = False,
+        expected_position: int | None = None,
+    ) -> None:
+        """Raise the error that `resolve` would raise now, and change nothing. It works on a read-only journal."""
+        check_bool(resend, "resend")
+        position = self._position_of(key, expected_position)
+        self.journal._run(resolution.check_resolve(self._ctx, key, outcome, position, resend=resend))
+
+    def _position_of(self, key: Key, expected_position: int | None) -> int:
+        if expected_position is not None:
+            return expected_position
+        record = self.journal.record(key)
+        return record.position if record else 0
+
+    def acknowledge(self, key: Key, *, actor: str, reason: str, expected_position: int | None = None) -> bool:
+        """Record that you have dealt with an effect's known duplicates, for example by a refund.
+
+        With `expected_position`, only that `Duplicate` is acknowledged. Return `False` if there was none.
+        """
+        steps = late_successes.acknowledge(encode_key(key), expected_position, f"{reason} (by {actor})")
+        return self._act("acknowledge", steps, actor, reason, key=key)
+
+    def confirm_restored(self, *, actor: str, reason: str, expected_id: str | None = None) -> bool:
+        """Let effects run again after a restore, like `Journal.confirm_restored`. Read `Status.restore` first.
+
+        **An effect without a lookup that happened after the backup then happens twice.** The actor and the reason are
+        only logged.
+
+        Returns:
+            `False` if there is no unconfirmed restore, or it is not the one with `expected_id`.
+        """
+        return self._act("confirm_restored", resolution.confirm_restored(self._ctx, expected_id), actor, reason)
 
     def retire(self, handler: str, *, actor: str, reason: str) -> int:
         """Cancel the jobs of a handler that was removed from the code, and return how many were cancelled.
@@ -271,17 +408,19 @@ class Admin:
         check_name(actor, "actor", ACTOR_BYTES_MAX)
         check_reason(reason)
         result = self.journal._run(steps)
-        self.journal._handle.log.emit(
-            "info", "operator_action", action=action, actor=actor, reason=reason, result=result, **fields
-        )
+        fields |= vars(result) if isinstance(result, Applied) else {"result": result}
+        self.journal._handle.log.emit("info", "operator_action", action=action, actor=actor, reason=reason, **fields)
         return result
 
 
-def _check_id(op_id: object) -> str:
-    return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
+def _find_zone(name: str) -> tzinfo | None:
+    try:
+        return UTC if name == "UTC" else ZoneInfo(name)
+    except ZoneInfoNotFoundError:
+        return None
 
 
 def _finder(handler: str, op_id: object, position: int | None, *, retired: bool = False) -> Find:
     position = None if position is None else check_int(position, "expected_position")
-    name = JobName(check_name(handler, "handler", STREAM_BYTES_MAX), _check_id(op_id))
+    name = JobName(check_name(handler, "handler", STREAM_BYTES_MAX), check_id(op_id))
     return partial(find_job_at, name=name, position=position, retired=retired)

@@ -238,7 +238,7 @@ _UNRESOLVED: Final = {
     ),
     "restored": (
         "the journal was restored from a backup, and the effect may have run after the backup was made",
-        "check the recipient's records, then call confirm_restored()",
+        "check the recipient's records, then call confirm_restored() or run `journal confirm-restored`",
     ),
     "owner-silent": (
         "the process that started the effect is not responding and may still perform it",

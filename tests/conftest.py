@@ -11,7 +11,13 @@ from pathlib import Path
 
 import pytest
 
-pytest_plugins = ["journal.testing.plugin", "tests.support.postgres", "tests.support.mailer", "tests.support.migration"]
+pytest_plugins = [
+    "journal.testing.plugin",
+    "tests.support.postgres",
+    "tests.support.mailer",
+    "tests.support.incident",
+    "tests.support.migration",
+]
 
 ROOT = Path(__file__).resolve().parent.parent
 DEFAULT_DIRECTORIES = tuple(

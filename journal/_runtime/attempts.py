@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from journal._codec.keys import decode_key
+from journal._core.effects import ledger
 from journal._records import EffectEntry
 from journal._runtime.singleflight import current_scope, enclosing_calls
 from journal._runtime.threads import LoopWakeup
-from journal._store import digest
 from journal.errors import StoredKey
 from recovery.retry import Duration, to_seconds
 
@@ -128,5 +128,5 @@ def current_attempt() -> Attempt:
     # A scope outlives its call in a copied context, or if an interrupt prevented its reset.
     if scope is None or (entry := scope.attempt) is None or not enclosing_calls():
         raise RuntimeError("current_attempt() works only inside an effect's run or reconcile")
-    idempotency_key = digest(scope.journal_id.encode() + entry.key).hex()
+    idempotency_key = ledger.idempotency_key(scope.journal_id, entry.key)
     return Attempt(decode_key(entry.key), entry.attempts, entry.not_after or None, idempotency_key)

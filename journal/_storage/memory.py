@@ -174,6 +174,9 @@ class MemoryStore:
     def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         return _store.OwnerStatus(os.getpid()) if owner == self.owner else None
 
+    def is_full(self) -> bool:
+        return False
+
     def in_transaction(self) -> bool:
         return False
 

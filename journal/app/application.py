@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, over
 
 from journal import sync
 from journal._codec.payloads import Codec
-from journal._core.jobs import intake, waits
+from journal._core.jobs import intake, schedules, waits
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.options import LimitUse, Policy
 from journal._core.jobs.reading import JobName, info_of, search_jobs
@@ -25,7 +25,7 @@ from journal._records import STATUSES
 from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS
-from journal.app import checking, scope
+from journal.app import auditing, checking, scope
 from journal.app.decorators import Effect, EffectDefinition, StepDefinition
 from journal.app.functions import Function
 from journal.app.handlers import Handler, Job, find_jobs, job_name, typed_info
@@ -449,7 +449,7 @@ class App:
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
-            return self._declare_handler(function, f"schedule/{function.name}", options)
+            return self._declare_handler(function, schedules.stream_of(function.name), options)
 
         return decorate
 
@@ -677,15 +677,53 @@ class App:
         `progress` is called with the number of jobs checked so far and their total.
         """
         scope.reject_in_job(self._sessions, "check()")
+        with self._without_writing():
+            return iter(checking.check(self._sessions, progress))
+
+    def _without_writing(self) -> contextlib.AbstractContextManager[Any]:
+        """Open the journal read-only unless it is open. An ordinary first use would save the declarations."""
         if self._sessions.current() is not None or self._location == ":memory:":
-            return iter(checking.check(self._sessions, progress))
-        with self.override(self._location, readonly=True):  # An ordinary first use would save the new declarations.
-            return iter(checking.check(self._sessions, progress))
+            return contextlib.nullcontext()
+        return self.override(self._location, readonly=True)
 
     async def check_async(self, *, progress: Callable[[int, int], object] | None = None) -> AsyncIterator[Finding]:
         """Act like `check` without blocking the event loop."""
         for finding in await in_thread(partial(self.check, progress=progress)):
             yield finding
+
+    def audit(self, since: datetime | Duration, until: datetime | Duration | None = None) -> Iterator[Finding]:
+        """Compare the journal with the recipients' own records, which each `Effect.audit` function lists.
+
+        The `kind` of a `Finding` is one of these:
+
+        - `missing`: The effect is accepted, but the recipient has no record of it.
+        - `duplicated`: The recipient has several records of it.
+        - `unknown`: The recipient has a record that the journal did not send.
+        - `found`: The effect is uncertain or failed, but the recipient has a record of it.
+
+        Attempts within `grace` of either bound are ignored, so let consecutive periods overlap. Nothing is written.
+        The call reads all calls in the journal, and keeps the recipients' records of the period in memory.
+
+        Args:
+            since: A `datetime` with a time zone, or a duration before now.
+            until: The same. The default is now.
+
+        Raises:
+            ValueError: `since` is before the app's `retention`, the period is empty, or no effect has an audit function.
+        """
+        return iter(self._audit(since, until, None))
+
+    async def audit_async(
+        self, since: datetime | Duration, until: datetime | Duration | None = None
+    ) -> AsyncIterator[Finding]:
+        """Act like `audit`, but run async audit functions on the current event loop."""
+        for finding in await in_thread(partial(self._audit, since, until, running_loop())):
+            yield finding
+
+    def _audit(self, since: Any, until: Any, loop: asyncio.AbstractEventLoop | None) -> list[Finding]:
+        scope.reject_in_job(self._sessions, "audit()")
+        with self._without_writing():
+            return auditing.audit(self._sessions.get(), since, until, loop)
 
     # Running jobs
 

@@ -23,12 +23,14 @@ from journal._core.jobs.replay import QUIET_SECONDS, Turn
 from journal._core.jobs.step_calls import JobStep
 from journal._core.jobs.supervisors import RunTimeoutError
 from journal._core.requests import Context, Log, Steps
+from journal._core.validation import check_function
 from journal._limits import VALUE_BYTES_MAX
 from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
 from journal.app import scope
 from journal.app.functions import Function, is_async, mark_async
 from journal.app.options import Limit, optional_seconds
+from journal.app.registry import Registry
 from journal.app.session import Session, Sessions
 from journal.errors import Key, NotPerformed, mark_misuse
 from recovery import Intent
@@ -62,6 +64,18 @@ class Effect(Protocol[P, R_co]):
         Raises:
             TypeError: It names an unknown argument, or is `async def` although the effect is not.
             ValueError: The effect already has a lookup.
+        """
+
+    def audit(self, function: F, /) -> F:
+        """Register the function that lists the recipient's own records for `App.audit`, and return it unchanged.
+
+        It is called as `function(since, until)` with two `datetime` objects in UTC, and may be `async def`. For each
+        effect that the recipient performed in that time, it yields `(idempotency_key, proof)`. The key is the one that
+        the effect sent, from `current_attempt()`, or `None` if the record has none. Leave out refused requests.
+
+        Raises:
+            TypeError: It does not take two arguments.
+            ValueError: The effect already has an audit function.
         """
 
 
@@ -99,6 +113,7 @@ class StepDefinition:
         )
         self._bound = [name for name in function.signature.parameters if name not in self._excluded]
         self.stored = self._bound if policy.kind == "effect" else []
+        self.has_lookup = False
         self._has_warned = False
 
     def _use(self, limit: Limit) -> LimitUse:
@@ -236,21 +251,36 @@ class EffectDefinition(StepDefinition):
         self._lookup: Any = None
         self._lookup_names: list[str] = []
         self._is_lookup_async = False
+        self.audit: Callable[..., Any] | None = None
 
     def wrap(self, sessions: Sessions) -> Any:
         """Return the `Effect` that replaces the decorated function."""
         wrapper = super().wrap(sessions)
-        wrapper.reconcile = self._set_lookup
+        wrapper.reconcile = partial(self._set_lookup, sessions.registry)
+        wrapper.audit = self._set_audit
         return wrapper
 
-    def _set_lookup(self, lookup: F) -> F:
+    def _set_lookup(self, registry: Registry, lookup: F) -> F:
         names = self.function.names_taken_by(lookup, "reconcile")
         if is_async(lookup) and not self.function.is_async:
             raise TypeError(f"effect {self.function.name!r} is a plain function, so its reconcile must be one too")
         if self._lookup is not None:
             raise ValueError(f"effect {self.function.name!r} already has a reconcile function; remove one of them")
         self._lookup, self._lookup_names, self._is_lookup_async = lookup, names, is_async(lookup)
+        self.has_lookup = True
+        registry.version += 1
         return lookup
+
+    def _set_audit(self, function: F) -> F:
+        check_function(function, "audit", ("since", "until"), is_async=True)
+        if self.audit is not None:
+            raise ValueError(f"effect {self.function.name!r} already has an audit function; remove one of them")
+        self.audit = function
+        return function
+
+    def grace_seconds(self, ctx: Context) -> float:
+        """Return the effect's own `grace`, or else that of the app."""
+        return ctx.grace if self._grace is None else self._grace
 
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
         key = self._key_for(arguments, None)

@@ -12,6 +12,7 @@ import msgspec
 from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context
+from journal._records import EffectRow
 from journal.app.functions import Function
 from journal.app.options import Limit
 from journal.values import JobInfo
@@ -23,6 +24,7 @@ class Callee(Protocol):
     function: Function
     policy: Policy
     stored: list[str]
+    has_lookup: bool
 
 
 class HandlerDefinition(msgspec.Struct, frozen=True):
@@ -126,9 +128,10 @@ class Registry(msgspec.Struct):
         for handler in list(self.handlers.values()):
             handler.function.check_types(handler.parameter, is_final=True)
 
-    def effect_names(self) -> list[str]:
-        """Return the names of the effects."""
-        return [name for name, callee in self.callees.copy().items() if callee.policy.kind == "effect"]
+    def effects(self) -> dict[str, EffectRow]:
+        """Return the effects by name, in the form in which they are saved."""
+        callees = self.callees.copy().items()
+        return {name: EffectRow(callee.has_lookup) for name, callee in callees if callee.policy.kind == "effect"}
 
     def declarations(self) -> frozenset[str]:
         """Return the result of `declaration` for each effect and step."""

@@ -94,7 +94,7 @@ class Session:
             app.opened_after = self.handle.store.head()
             app.was_restored = self._was_restored()
         if self.ctx.store.owner:
-            self.run(intake.register(self.ctx, handlers.values(), registry.effect_names()))
+            self.run(intake.register(self.ctx, handlers.values(), registry.effects()))
             new = [handler for name, handler in handlers.items() if name not in self.schedule_starts]
             self.schedule_starts |= self.run(schedules.register(self.ctx, new))
         app.limits = {name: limit._bounds for name, limit in registry.limits.copy().items()}  # noqa: SLF001 - private to users

@@ -259,3 +259,8 @@ def is_open(state: _store.Row[_records.EffectEntry] | None) -> bool:
     if state is None or state.record.phase in (*SETTLED, _records.CLEARED):
         return False
     return may_have_happened(state.record) and not is_permanent(state.record)
+
+
+def idempotency_key(journal_id: str, encoded_key: bytes) -> str:
+    """Return the value of `Attempt.idempotency_key` for an effect."""
+    return _store.digest(journal_id.encode() + encoded_key).hex()

@@ -7,6 +7,7 @@ read. `journal._job_keys` derives these tables from the records:
     READY                               the jobs that a worker may claim, in the order in which it should
     CLAIMS, ISOLATED                    the jobs that a worker is executing, and the one that runs alone
     TIMERS, WAITERS                     the suspended jobs: by deadline, and by each topic that they wait for
+    FAILING                             the unfinished jobs that have an error, for operators
     ORDER_GROUPS, GROUP_HEADS           the unfinished jobs of each `ordered_by` value, and the first of them
     CALLS, CALLERS, LOOKUPS             the calls: by job, by effect or step, and by when a worker should check them
     EVENTS                              the values that were delivered to each job

@@ -87,7 +87,7 @@ class JobCall(AppCall):
         if known is None and not self.policy.key_uses_excluded:
             self._check_key_is_stable()
         if known is None or known.is_skipped:
-            yield from execution.check_path(self._turn, f"start effect {self.call.key!r}")
+            yield from execution.check_path(self._turn, f"start effect {self.call.key!r}", record)
         yield from execution.take_turn(self._turn, record)
 
     def _check_key_is_stable(self) -> None:

@@ -52,6 +52,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     assignee: int = 0
     deaths: int = 0
     has_stalled: bool = False
+    divergence: records.Divergence | None = None
     failures: int | None = None
     is_settled: bool = False
     used_values: frozenset[int] = frozenset()
@@ -211,18 +212,18 @@ def retry(
 ) -> Steps[bool]:
     """Make a parked job due, and return whether it was parked. See `Job.retry`."""
     at = ctx.now()
-
-    def decide(reader: Reader, _: object) -> Write:
-        row = find(reader)
-        if row.record.status not in TRANSITIONS["retry"]:
-            return Write()
-        fields = fresh_budgets(row.record)
-        if accept_changes and row.record.reason == "diverged":
-            fields["accepted"] = row.position
-        return change(row, "retry", at, actor=actor, note=note, **fields)
-
-    receipt = yield Decision(decide)
+    receipt = yield Decision(lambda reader, _: retry_write(find(reader), at, accept_changes, actor, note))
     return bool(receipt.write.records)
+
+
+def retry_write(row: Row[JobRecord], at: int, accept_changes: bool, actor: str | None, note: str | None) -> Write:
+    """Return the write that retries a job. It is empty unless the job is parked."""
+    if row.record.status not in TRANSITIONS["retry"]:
+        return Write()
+    fields = fresh_budgets(row.record)
+    if accept_changes and row.record.reason == "diverged":
+        fields["accepted"] = row.position
+    return change(row, "retry", at, actor=actor, note=note, **fields)
 
 
 def cancellation(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) -> list[Write]:
@@ -243,15 +244,15 @@ def cancellation(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) ->
 def cancel(ctx: Context, find: reading.Find, reason: str, *, actor: str | None = None) -> Steps[bool]:
     """Cancel a job, and return whether it was unfinished. See `Job.cancel`."""
     at = ctx.now()
-
-    def decide(reader: Reader, _: object) -> Write:
-        row = find(reader)
-        if row.record.status not in TRANSITIONS["cancel"]:
-            return Write()
-        return combine(cancellation(reader, row, at, reason=reason, actor=actor))
-
-    receipt = yield Decision(decide)
+    receipt = yield Decision(lambda reader, _: cancel_write(reader, find(reader), at, reason, actor))
     return bool(receipt.write.records)
+
+
+def cancel_write(reader: Reader, row: Row[JobRecord], at: int, reason: str, actor: str | None) -> Write:
+    """Return the write that cancels a job. It is empty if the job has finished."""
+    if row.record.status not in TRANSITIONS["cancel"]:
+        return Write()
+    return combine(cancellation(reader, row, at, reason=reason, actor=actor))
 
 
 def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:

@@ -24,7 +24,7 @@ from journal._core.jobs.states import appended, supersede
 from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._job_keys import JOBS, key_of
-from journal._records import CallKind, CallRecord, JobRecord, ParkReason, WaitReason, WorkerRow
+from journal._records import CallKind, CallRecord, Divergence, JobRecord, ParkReason, WaitReason, WorkerRow
 from journal._store import Receipt, Row
 from recovery.retry import Retry
 
@@ -252,13 +252,13 @@ class Execution(Recorder):
 
     # One path
 
-    def check_path(self, turn: Turn, action: str) -> Steps[None]:
-        """Park the job unless it has reached every effect that may have happened. `action` is what it is about to do.
+    def check_path(self, turn: Turn, action: str, call: CallRecord) -> Steps[None]:
+        """Park the job unless it has reached every effect that may have happened. `action` describes its new `call`.
 
         The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
         """
         if missing := (yield from self.replay.find_missing(turn, self._patience())):
-            raise self.diverge(action, missing)
+            raise self.diverge(action, missing, call)
         for name, row in self.replay.skippable.copy().items():
             # Code that has no call of `patched` here is running the job, as after a rollback.
             is_bypassed_patch = turn.is_main and row.record.is_main
@@ -273,7 +273,7 @@ class Execution(Recorder):
         if isinstance(result, Receipt):
             self.remember(appended(result)[0])
 
-    def diverge(self, action: str, missing: Missing) -> Suspended:
+    def diverge(self, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
         """End the execution because it has left the job's path."""
         error = RuntimeError(
             f"the replay would {action}, but has not reached {describe_call(missing.call)}, which may have happened; "
@@ -281,7 +281,8 @@ class Execution(Recorder):
             "or retry the job with accept_changes=True"
         )
         if missing.is_certain or self.job.has_stalled or self.is_dry:
-            return self.park("diverged", error)
+            new = () if call is None else (call.kind, call.key, call.name, call.arguments)
+            return self.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))
         return self.back_off(self.handler.retry, 1, error, has_stalled=True)
 
     # The claim

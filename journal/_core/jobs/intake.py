@@ -26,6 +26,8 @@ from journal.errors import error_text
 LABELS_MAX: Final = 8
 """Each label is an index row, and part of every record of its job."""
 
+Effects = Mapping[str, records.EffectRow]
+
 
 class NewJob(msgspec.Struct):
     """A job that a worker is seeing for the first time.
@@ -48,22 +50,29 @@ class Progress(msgspec.Struct, frozen=True):
     has_more: bool
 
 
-def register(ctx: Context, handlers: Collection[HandlerSpec], effects: Collection[str]) -> Steps[None]:
-    """Save the handlers and effects that are new. Raise `ValueError` and save none if a handler is invalid."""
+def register(ctx: Context, handlers: Collection[HandlerSpec], effects: Effects) -> Steps[None]:
+    """Save the new handlers and the new or changed effects. Raise `ValueError` and save none if a handler is invalid."""
     head = yield Read(lambda reader: reader.head())
     if not (yield Read(partial(_is_registered, handlers, effects))):
         yield Decision(partial(_registration, handlers, effects, head, ctx.now()))
 
 
-def _is_registered(handlers: Collection[HandlerSpec], effects: Collection[str], reader: Reader) -> bool:
+def _is_registered(handlers: Collection[HandlerSpec], effects: Effects, reader: Reader) -> bool:
     """Return whether everything is saved. Only a commit may reject a handler, since another process may be saving it."""
     streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()}
-    names = reading.get_all(reader, [store.EFFECT_NAMES + name.encode() for name in effects])
-    return all(names.values()) and all(streams.get(handler.name) == handler.stream for handler in handlers)
+    has_handlers = all(streams.get(handler.name) == handler.stream for handler in handlers)
+    return has_handlers and not _unsaved_effects(reader, effects)
+
+
+def _unsaved_effects(reader: Reader, effects: Effects) -> list[tuple[bytes, bytes | None]]:
+    """Return the rows to put for the effects that are new or have changed."""
+    declared = {store.EFFECT_NAMES + name.encode(): store.encode(effect) for name, effect in effects.items()}
+    saved = {key: row.value for key, row in reading.get_all(reader, declared).items() if row}
+    return [(key, value) for key, value in declared.items() if saved.get(key) != value]
 
 
 def _registration(
-    handlers: Collection[HandlerSpec], effects: Collection[str], head: int, at: int, reader: Reader, _: object
+    handlers: Collection[HandlerSpec], effects: Effects, head: int, at: int, reader: Reader, _: object
 ) -> Write:
     saved = reading.read_handlers(reader)
     writes = []
@@ -71,8 +80,7 @@ def _registration(
         check_handler(reader, handler, saved)
         if handler.name not in saved:
             writes += _save_handler(reader, handler, head if handler.start == "end" else 0, at)
-    names = reading.get_all(reader, [store.EFFECT_NAMES + name.encode() for name in effects])
-    writes.append(Write(rows=[(key, b"\x01") for key, row in names.items() if row is None]))
+    writes.append(Write(rows=_unsaved_effects(reader, effects)))
     return combine(writes)
 
 

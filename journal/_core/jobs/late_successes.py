@@ -37,11 +37,26 @@ def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
     return not is_same_attempt and ledger.may_have_happened(entry)
 
 
-def read_duplicates(reader: Reader) -> Iterator[Row[EffectEntry]]:
-    """Yield the late success of each known duplicate that no operator has acknowledged."""
-    pending = read_pending(reader)
+def read_duplicates(
+    reader: Reader, encoded_key: bytes | None = None
+) -> Iterator[tuple[Row[EffectEntry], Row[EffectEntry]]]:
+    """Yield the late success and the effect's state, for each known duplicate that no operator has acknowledged."""
+    pending = read_pending(reader, encoded_key)
     states = reading.read_effects(reader, [row.record.key for row in pending])
-    return (row for row, state in zip(pending, states, strict=True) if is_duplicate(row.record, state))
+    for late, state in zip(pending, states, strict=True):
+        if state is not None and is_duplicate(late.record, state):
+            yield late, state
+
+
+def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bool]:
+    """Acknowledge an effect's known duplicates, or only the one at `position`. Return whether there was one."""
+
+    def decide(reader: Reader, _: object) -> Write:
+        rows = [late for late, _ in read_duplicates(reader, encoded_key) if position in (None, late.position)]
+        return combine(mark(late, records.VIA_RESOLVE, error=f"duplicate acknowledged: {note}") for late in rows)
+
+    receipt = yield Decision(decide)
+    return bool(receipt.write.records)
 
 
 def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:

@@ -7,11 +7,13 @@ from typing import Any, Literal
 from journal import _job_keys as keys, _store as store
 from journal._core.jobs.reading import find_handler
 from journal._core.requests import Context, Steps
-from journal._records import PauseRecord
+from journal._records import EffectRow, PauseRecord
 from journal._store import Decision, Reader, Row, SpaceClass, Write
 
 
-def set_paused(ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: str, note: str) -> Steps[bool]:
+def set_paused(
+    ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: str, note: str, position: int | None = None
+) -> Steps[bool]:
     """Pause or resume a handler or an effect, and return whether that changed anything. See `Admin.pause`."""
     if kind not in ("handler", "effect"):
         raise ValueError(f"kind must be 'handler' or 'effect', not {kind!r}")
@@ -21,6 +23,8 @@ def set_paused(ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: st
         _check_saved(reader, kind, name)
         (row,) = reader.get([keys.pause_key(kind, name)])
         if (row is not None) == is_paused:
+            return Write()
+        if row is not None and position not in (None, row.position):
             return Write()
         return replace_pause(row, record)
 
@@ -32,7 +36,7 @@ def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) 
     if kind == "handler":
         find_handler(reader, name)
         return
-    names = read_effect_names(reader)
+    names = read_saved_effects(reader)
     if name not in names:
         raise ValueError(f"unknown effect {name!r}; the journal has: {', '.join(names) or 'none'}")
 
@@ -46,11 +50,12 @@ def replace_pause(row: Row[PauseRecord] | None, record: PauseRecord) -> Write:
     return Write(records=[successor], rows=deleted, space_class=SpaceClass.CLEANUP)
 
 
-def read_pauses(reader: Reader) -> list[PauseRecord]:
+def read_pauses(reader: Reader) -> list[Row[PauseRecord]]:
     """Read the handlers and effects that are paused or retired."""
-    return [row.record for row in store.checked(store.scan_all(reader, keys.PAUSES))]
+    return list(store.checked(store.scan_all(reader, keys.PAUSES)))
 
 
-def read_effect_names(reader: Reader) -> list[str]:
-    """Read the names of the effects that apps have declared."""
-    return [row.key[1:].decode() for row in store.scan_all(reader, store.EFFECT_NAMES) if row.problem is None]
+def read_saved_effects(reader: Reader) -> dict[str, EffectRow]:
+    """Read the effects that apps have declared, by name."""
+    rows = store.scan_valid(reader, store.EFFECT_NAMES, store.prefix_end(store.EFFECT_NAMES))
+    return {row.key[1:].decode(): store.decode_row(row, EffectRow) for row in rows}

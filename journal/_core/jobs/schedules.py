@@ -19,10 +19,25 @@ from journal._core.jobs.options import HandlerSpec, ScheduleSpec
 from journal._core.jobs.states import combine, supersede
 from journal._core.log import append
 from journal._core.log.hooks import Hooks
-from journal._core.log.streams import read_epoch
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import read_epoch, sequence_of
 from journal._core.requests import Context, Log, Read, Steps
 from journal._records import OperationRecord, ScheduleRecord
-from journal._store import PAGE_RECORDS, TIME_MAX, Conflict, Decision, Reader, Receipt, Row, Write, identity_key
+from journal._store import (
+    PAGE_RECORDS,
+    STREAMS,
+    TIME_MAX,
+    Conflict,
+    Decision,
+    Reader,
+    Receipt,
+    Row,
+    Write,
+    checked,
+    identity_key,
+    scan_all,
+)
+from journal.errors import SequenceConflictError
 
 _SECOND: Final = 1_000_000_000
 _LOOKBACK_TICKS_MAX: Final = 10_000
@@ -71,6 +86,37 @@ def tick_id(tick: int) -> str:
 
 def _moment(tick: int) -> datetime:
     return datetime.fromtimestamp(tick // _SECOND, UTC)
+
+
+def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | None) -> Steps[str | None]:
+    """Add a tick for the current second, and return its ID. See `Admin.run_schedule`."""
+    schedules = yield Read(read_schedules)
+    if name not in schedules:
+        raise ValueError(f"unknown schedule {name!r}; the journal has: {', '.join(schedules) or 'none'}")
+    stream, now = stream_of(name), ctx.now()
+    (last,) = yield Read(lambda reader: reader.get([STREAMS + stream.encode()]))
+    if position not in (None, last.position if last else 0):
+        return None
+    op_id = f"{tick_id(now)}-manual"  # With the ID of a tick, it would replace that tick.
+    expected = None if position is None else sequence_of(last)
+    schema = Schema(ctx.codec, datetime, {}, ctx.redact)
+    try:
+        (result,) = yield from append.append(ctx, hooks, stream, [(op_id, _moment(now))], actor, expected, schema)
+    except SequenceConflictError:
+        return None
+    return None if result.repeated else op_id
+
+
+def stream_of(name: str) -> str:
+    """Return the stream of a schedule's ticks."""
+    return f"schedule/{name}"
+
+
+def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:
+    """Read the schedules whose handlers have not been retired, by name."""
+    records = [row.record for row in checked(scan_all(reader, keys.SCHEDULES))]
+    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()} if records else {}
+    return {record.name: record for record in records if streams.get(record.name) == stream_of(record.name)}
 
 
 def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str, int]]:

@@ -35,6 +35,7 @@ _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("owner", "claim", "permit", "ready_at", "ready_after", "assignee"), 0),
     **dict.fromkeys(("requires", "topics", "counts"), ()),
     "is_isolated": False,
+    "divergence": None,
 }
 """The `JobRecord` fields that apply only to the current status, with the values to which `change` resets them."""
 

@@ -133,7 +133,7 @@ class Submitter(msgspec.Struct, frozen=True):
         unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
         if unknown and (execution.replay.required or execution.replay.skippable):
             for op_id in (yield Read(partial(_without_operation, stream=stream, op_ids=unknown)))[:1]:
-                yield from execution.check_path(turn, f"submit {op_id!r} to {stream!r}")
+                yield from execution.check_path(turn, f"submit {op_id!r} to {stream!r}", calls[op_id])
         for call in list(calls.values())[-1:]:
             yield from execution.take_turn(turn, call)
         if len(replayed) < len(calls):

@@ -33,6 +33,7 @@ from journal._records import (
     ERASED,
     ERASED_PREFIX,
     FINISHED,
+    LATE,
     UNCERTAIN,
     VIA_RESOLVE,
     CompactionRecord,
@@ -313,8 +314,9 @@ class _Plan:
         if isinstance(record, LabelRecord):
             return replace(record, labels=())
         content = CONTENT_FIELDS[type(record)]
-        texts = ["error", "traceback"] if is_erased(record) else ["error", "traceback", "note"]
+        texts = ["error", "traceback"] if is_erased(record) else ["error", "traceback", "note", "divergence"]
         is_decision = isinstance(record, EffectEntry) and (record.via is VIA_RESOLVE or record.phase is CLEARED)
+        is_decision = is_decision and record.phase is not LATE  # The reason of a late event is its outcome.
         if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):
             texts.append("reason")
         blanks: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}

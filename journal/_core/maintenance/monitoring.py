@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from itertools import chain, islice
+from operator import attrgetter
 from typing import Any, Final
 
 from journal import _job_keys as keys
-from journal._admin_values import EffectDetail, JobDetail
+from journal._admin_values import Call, Duplicate, EffectDetail, JobDetail, Traceback
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._core.effects import reading as effect_reading
 from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
-from journal._core.jobs import reading as job_reading
+from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
 from journal._core.jobs.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
-from journal._job_keys import EVENTS, JOBS
+from journal._job_keys import EVENTS, JOBS, Topic
 from journal._records import (
     ERASED,
     FAILED,
     IDEMPOTENT,
     INTENT,
+    STATUSES,
     UNCERTAIN,
+    UNFINISHED,
     VIA_RECONCILE,
+    VIA_RUN,
     CallRecord,
+    EffectEntry,
+    JobRecord,
+    OperationRecord,
+    PrunedRecord,
 )
 from journal._store import (
     EFFECTS,
@@ -46,6 +55,8 @@ from journal._store import (
 )
 from journal.values import LogEntry
 
+_AWAITED_JOBS_MAX: Final = 20
+"""The maximum number of jobs shown for one wait. `wait_all` may have any number of sources."""
 _CALLERS_MAX: Final = 20
 """The maximum number of jobs shown for one effect. Any number of jobs may share a key."""
 
@@ -55,18 +66,20 @@ def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit:
     limit = None if limit is None else check_int(limit, "limit", 1)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
     states = sorted(needing_attention(store), key=lambda state: state.record.key)
-    found = (
-        _effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start)
-    )
+    found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
     return list(islice((effect for effect in found if name in (None, effect.name)), limit))
 
 
 def needing_attention(store: Store) -> Iterator[Row]:
-    blocked = checked(scan_all(store, keys.WAITERS + keys.Topic.RESOLUTION))
-    retried = {row.record.effect for row in blocked if row.record.status == "waiting"}
+    """Yield the state of each uncertain or stalled effect."""
+    blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
+    retried = {job.effect for job in blocked if job.status == "waiting"}
+    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted"}
     is_alive = cache(partial(job_reading.is_alive, store))
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
+        if entry.key in exhausted and entry.via is VIA_RUN and entry.phase is FAILED and not is_open(state):
+            continue  # Its parked job reports it. An outage leaves many of these, so save their reads.
         is_active = entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner))
         if entry.phase is UNCERTAIN or (not is_active and is_stalled(store, state)):
             yield state
@@ -96,45 +109,138 @@ def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list
     return [row.record for row in newest_first(rows)], list(filter(None, jobs))
 
 
-def effect(reader: Reader, key: Any) -> EffectDetail | None:
+def effect(store: Store, key: Any) -> EffectDetail | None:
     """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
-    state = read_state(reader, encode_key(key))
-    return _effect_detail(reader, state) if state and record_of(state) else None
+    state = read_state(store, encode_key(key))
+    return effect_detail(store, state) if state and record_of(state) else None
 
 
-def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
+def effect_detail(store: Store, state: Row) -> EffectDetail:
+    """Return the details of the effect whose last event is `state`."""
     record: Any = record_of(state)
-    calls, jobs = _callers(reader, state.record.key)
+    calls, jobs = _callers(store, state.record.key)
     position = jobs[0].record.operation if jobs else state.record.operation
-    position = position or _operation_in_key(reader, state.record.key)
-    operation = reader.read_log(position - 1, 1)[0].record if position else None
+    operation: Any = _read_operation(store, position or _operation_in_key(store, state.record.key))
     is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
     return EffectDetail(
         record=record,
         name=calls[0].name if calls else None,
         arguments=next((decode_json(call.arguments) for call in calls if call.arguments), None),
         jobs=list(map(info_of, jobs)),
-        stream=operation and operation.stream,
-        op_id=operation and operation.op_id,
-        operation=operation and decode_json(operation.payload or b"null"),
+        stream=operation and operation.record.stream,
+        op_id=operation and operation.record.op_id,
+        operation=operation and decode_json(operation.record.payload or b"null"),
         can_resend=record.phase != "accepted" and (is_held or any(map(is_resendable, calls))),
         is_resend_due=any(is_resend_due(call, state) for call in calls),
+        worker=_worker_of(store, state.record, jobs),
     )
 
 
-def job_detail(reader: Reader, job: Row) -> JobDetail:
+def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
+    """Return the operation at a position, unless that is 0 or the operation was deleted."""
+    rows = reader.read_log(position - 1, 1) if position else []
+    return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
+
+
+def _worker_of(store: Store, entry: EffectEntry, jobs: list[Row[JobRecord]]) -> str | None:
+    owner = store.owner_status(entry.owner) if entry.phase is INTENT else None
+    if owner is None:
+        return None
+    named = (job.record.worker for job in jobs if job.record.owner == entry.owner)
+    return next(named, None) or f"{owner.host or 'localhost'}:{owner.pid}"
+
+
+def duplicates(store: Store) -> list[Duplicate]:
+    """Return the known duplicates, oldest first. See `Admin.duplicates`."""
+    pairs = sorted(late_successes.read_duplicates(store), key=lambda pair: pair[0].position)
+    return [
+        Duplicate(
+            effect=effect_detail(store, state),
+            attempt=late.record.attempts,
+            at=late.record.at,
+            proof=decode_json(late.record.proof or b"null"),
+            position=late.position,
+        )
+        for late, state in pairs
+    ]
+
+
+def effect_tracebacks(reader: Reader, key: Any) -> list[Traceback]:
+    """Return the failed attempts and lookups of an effect. See `Admin.tracebacks`."""
+    calls = islice(job_reading.read_callers(reader, "effect", encode_key(key)), _CALLERS_MAX)
+    return _tracebacks(version for call in calls for version in read_versions(reader, call))
+
+
+def _tracebacks(rows: Iterable[Row]) -> list[Traceback]:
+    """Return the tracebacks in all versions of some jobs and calls, oldest first."""
+    records = {row.position: row.record for row in rows if getattr(row.record, "traceback", None)}
+    found = []
+    for position, record in sorted(records.items()):
+        if isinstance(record, CallRecord):
+            found.append(Traceback(record.at, record.kind, record.name, record.error, record.traceback or ""))
+        elif superseded(position, record) not in records:  # A job keeps its traceback when its retry becomes due.
+            found.append(Traceback(record.at, "handler", record.handler, record.error, record.traceback))
+    return found
+
+
+def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
-    (operation,) = checked(reader.read_log(job.record.operation - 1, 1))
-    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + keys.key_of(job.record))]
+    job, key = row.record, keys.key_of(row.record)
+    operation = _read_operation(store, job.operation)
+    rows: list[Row] = [*filter(None, [operation]), *read_versions(store, row), *scan_all(store, EVENTS + key)]
+    calls = sorted(job_reading.read_calls(store, job), key=attrgetter("position"))
     effects = []
-    for call in sorted(job_reading.read_calls(reader, job.record), key=lambda row: row.position):
-        outcomes = read_outcomes(reader, call.record.kind, call.record.key)
-        rows += read_versions(reader, call) + outcomes
+    for call in calls:
+        outcomes = read_outcomes(store, call.record.kind, call.record.key)
+        rows += read_versions(store, call) + outcomes
         if call.record.kind == "effect" and outcomes and record_of(outcomes[0]):
-            effects.append(_effect_detail(reader, outcomes[0]))
-    timeline = [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
-    payload = operation.record.payload
-    return JobDetail(info_of(job), decode_json(payload or b"null"), job.record.result == ERASED, effects, timeline)
+            effects.append(effect_detail(store, outcomes[0]))
+    by_id = {(call.record.kind, call.record.key): call.record for call in calls}
+    gather = by_id.get(("wait", job.gather or b""))
+    topics = gather.sources if gather else keys.topics_of(job)
+    children = Counter(child.record.status for child in job_reading.children_of(store, key))
+    missing_call, new_call = _diverging_calls(job, by_id)
+    return JobDetail(
+        job=info_of(row),
+        operation=decode_json(operation.record.payload or b"null") if operation else None,
+        is_erased=job.result == ERASED,
+        effects=effects,
+        timeline=[log_entry(each) for each in sorted(rows, key=attrgetter("position"))],
+        tracebacks=_tracebacks(rows),
+        children={status: children[status] for status in STATUSES if children[status]},
+        awaited_jobs=list(map(info_of, _awaited_jobs(store, job, topics))),
+        awaited_events=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
+        missing_call=missing_call,
+        new_call=new_call,
+    )
+
+
+def _awaited_jobs(reader: Reader, job: JobRecord, topics: Iterable[bytes]) -> list[Row[JobRecord]]:
+    if keys.is_behind(job):
+        return list(filter(None, reader.get([keys.GROUP_HEADS + keys.name_key(job.handler) + (job.order or b"")])))
+    recorded = job_reading.get_all(reader, [JOBS + topic[1:] for topic in topics if topic.startswith(Topic.JOB)])
+    rows = (row or _find_unrecorded(reader, key[1:]) for key, row in recorded.items())
+    return list(islice((row for row in rows if row and row.record.status in UNFINISHED), _AWAITED_JOBS_MAX))
+
+
+def _find_unrecorded(reader: Reader, key: bytes) -> Row[JobRecord] | None:
+    handler, position = keys.split_job_key(key)
+    operation = _read_operation(reader, position)
+    names = [job_reading.JobName(handler, operation.record.op_id, operation.record.epoch)] if operation else []
+    return next(iter(job_reading.find_jobs(reader, names)), None)
+
+
+def _diverging_calls(job: JobRecord, calls: dict[Any, CallRecord]) -> tuple[Call | None, Call | None]:
+    """Return the recorded call that a `diverged` job did not reach, and the new call."""
+    change = job.divergence
+    if change is None:
+        return None, None
+    old = calls[change.missing_kind, change.missing_key]
+    missing = Call(old.kind, old.name, decode_key(old.key), decode_json(old.arguments or b"null"))
+    if change.new_kind is None:
+        return missing, None
+    arguments = decode_json(change.new_arguments or b"null")
+    return missing, Call(change.new_kind, change.new_name, decode_key(change.new_key), arguments)
 
 
 def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
@@ -175,10 +281,13 @@ def _operation_in_key(reader: Reader, encoded_key: bytes) -> int:
 
 
 def read_versions(reader: Reader, row: Row) -> list[Row]:
-    """Read a record and those that it superseded, newest first."""
+    """Read a record and those that it superseded, newest first. The list ends before one that was deleted."""
     rows = [row] if row.position else []
     while rows and (position := superseded(rows[-1].position, rows[-1].record)):
-        rows += checked(reader.read_log(position - 1, 1))
+        (earlier,) = checked(reader.read_log(position - 1, 1))
+        if isinstance(earlier.record, PrunedRecord):
+            break
+        rows.append(earlier)
     return rows
 
 
@@ -187,8 +296,9 @@ def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
     state = read_effect(reader, encoded_key) if kind == "effect" else None
-    return (
-        effect_reading.read_events(reader, state) + effect_reading.read_late_events(reader, encoded_key)
-        if state
-        else []
-    )
+    if state is None:
+        return []
+    rows = effect_reading.read_events(reader, state)
+    for late in effect_reading.read_late_events(reader, encoded_key):
+        rows += read_versions(reader, late)
+    return rows

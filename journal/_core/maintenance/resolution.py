@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from operator import methodcaller
 from typing import Any
@@ -46,15 +47,32 @@ def resolve(
     ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: Any, *, resend: bool = False
 ) -> Steps[None]:
     """Record an operator's decision about an effect's outcome. See `Journal.resolve`."""
+    plan = _planner(ctx, key, outcome, expected_position, check_reason(reason), resend=resend)
+    if not ctx.store.owner:
+        raise JournalReadonlyError(ctx.store.location)
+    while True:
+        decision = yield from plan()
+        if isinstance((yield decision), Receipt):
+            return
+
+
+def check_resolve(ctx: Context, key: Any, outcome: Any, expected_position: Any, *, resend: bool) -> Steps[None]:
+    """Raise the error that `resolve` would raise now, and write nothing."""
+    decision = yield from _planner(ctx, key, outcome, expected_position, "", resend=resend)()
+    yield Read(lambda reader: decision.decide(reader, {}))
+
+
+def _planner(
+    ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool
+) -> Callable[[], Steps[Decision]]:
+    """Check the arguments of `resolve`, and return the function that applies its rule to the effect's current state."""
     encoded_key = encode_key(key)
-    reason = check_reason(reason)
     check_int(expected_position, "expected_position")
     phase, fields = _event_fields(ctx, outcome)
     if resend and phase is not FAILED:
         raise ValueError(f"resend requires the outcome NotPerformed, not {type(outcome).__name__}")
-    if not ctx.store.owner:
-        raise JournalReadonlyError(ctx.store.location)
-    while True:
+
+    def plan() -> Steps[Decision]:
         state = yield Read(partial(read_state, encoded_key=encoded_key))
         record = record_of(state)
         if record is None:
@@ -70,9 +88,10 @@ def resolve(
         entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
         decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
         if phase is FAILED:
-            decision = Decision(partial(_unless_succeeded, key, state, decision))
-        if isinstance((yield decision), Receipt):
-            return
+            return Decision(partial(_unless_succeeded, key, state, decision))
+        return decision
+
+    return plan
 
 
 def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
@@ -137,19 +156,21 @@ def restored() -> Steps[Restored | None]:
     return None if row is None else Restored(row.incarnation, row.head, row.at, row.confirmed_at or None)
 
 
-def confirm_restored(ctx: Context) -> Steps[None]:
-    """Allow new effects again after a restore. See `Journal.confirm_restored`."""
+def confirm_restored(ctx: Context, incarnation: str | None = None) -> Steps[bool]:
+    """Allow new effects again after a restore, and return whether there was one. See `Admin.confirm_restored`."""
     now = max(ctx.now(), 1)
 
     def confirm(reader: Reader, _: Any = None) -> Write:
         row = read_restored(reader)
-        if row is None or row.confirmed_at:
+        if row is None or row.confirmed_at or incarnation not in (None, row.incarnation):
             return Write()
         confirmed = msgspec.structs.replace(row, confirmed_at=now, confirmed_head=reader.head())
         return Write(rows=[(RESTORED_KEY, encode(confirmed))], answer=row)
 
     if (yield Read(confirm)).answer and (row := (yield Decision(confirm)).write.answer):
         yield Log("info", "journal_confirmed", {"incarnation": row.incarnation, "head": row.head})
+        return True
+    return False
 
 
 def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:

@@ -1,80 +1,305 @@
-"""Finding the jobs that match an operator's filters."""
+"""Finding the jobs that match an operator's filters.
+
+One filter chooses the index to read, and the others are checked against each job that it yields.
+"""
 
 from __future__ import annotations
 
-import contextlib
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from itertools import islice
-from typing import Any
+from itertools import chain, islice, takewhile
+from typing import Any, Final, TypeVar
+from uuid import UUID
 
-from journal._admin_values import JobPage
-from journal._core.jobs import reading as job_reading
-from journal._core.jobs.reading import JobName, find_job, info_of, read_handlers
+import msgspec
+
+from journal import _job_keys as keys, _store as store
+from journal._admin_values import JobFilter, JobPage
+from journal._codec.keys import check_name
+from journal._core.jobs import reading
+from journal._core.jobs.intake import check_labels
+from journal._core.jobs.reading import JobName, first_rows, info_of
+from journal._core.log.streams import read_epoch
+from journal._core.maintenance.failures import GROUP_ID, group_of
 from journal._core.validation import check_int
-from journal._job_keys import status_prefix
-from journal._records import (
-    STATUSES,
-)
-from journal._store import (
-    Reader,
-    Row,
-    pack_u64,
-    prefix_end,
-    scan_valid,
-)
-from journal.errors import JobNotFoundError
+from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
+from journal._records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, OperationRecord
+from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, pack_u64, prefix_end, scan_valid
+from journal.values import JobInfo
+
+T = TypeVar("T")
+
+EXAMINED_JOBS_MAX: Final = 5_000
+"""A page ends after this many jobs were read, even if few of them match, so that no combination of filters is slow."""
+
+Place = tuple[bytes, str]
+"""Where a job is in an index: the end of a row's key, and the handler, because several jobs can share one row."""
+Found = tuple[Place, Row[JobRecord]]
+
+
+class Selection(msgspec.Struct, frozen=True):
+    """A valid `JobFilter`. `handlers` has the saved handlers that it includes."""
+
+    handlers: dict[str, HandlerRow]
+    statuses: Collection[str]
+    op_id: str | None
+    prefix: str | None
+    labels: Labels
+    error: str | None
+    group: str | None
+    parent: JobName | None
+
+    def matches(self, job: JobRecord) -> bool:
+        """Return whether a job passes all filters."""
+        if job.handler not in self.handlers or job.status not in self.statuses:
+            return False
+        if not job.op_id.startswith(self.prefix or "") or not set(self.labels) <= set(job.labels):
+            return False
+        if self.parent and (job.parent_id, _parent_handler(job)) != (self.parent.op_id, self.parent.handler):
+            return False
+        if self.error and self.error not in (job.error or "").casefold():
+            return False
+        return not self.group or self.group == group_of(job)
+
+
+def _parent_handler(job: JobRecord) -> str:
+    return keys.split_job_key(job.parent)[0]
+
+
+def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
+    """Check an operator's filters. Raise `TypeError` or `ValueError` if one is malformed."""
+    given = {name: value for name, value in filters.items() if value is not None}
+    for name in filters.keys() - JobFilter.__annotations__.keys():
+        raise TypeError(f"unknown filter {name!r}; use one of: {', '.join(JobFilter.__annotations__)}")
+
+    def optional(name: str, check: Callable[[Any], T]) -> T | None:
+        return check(given[name]) if name in given else None
+
+    handler = optional("handler", partial(check_name, what="handler", max_bytes=STREAM_BYTES_MAX))
+    error = optional("error", partial(check_name, what="error", max_bytes=REASON_BYTES_MAX))
+    group = optional("group", _check_group)
+    statuses: Collection[str] = optional("status", _check_status) or STATUSES
+    if error or group:
+        statuses = [status for status in statuses if status in UNFINISHED]
+    return Selection(
+        handlers={handler: reading.find_handler(reader, handler)} if handler else reading.read_handlers(reader),
+        statuses=statuses,
+        op_id=optional("id", check_id),
+        prefix=optional("prefix", partial(check_name, what="prefix", max_bytes=OP_ID_BYTES_MAX)),
+        labels=check_labels(given.get("labels", {})),
+        error=error and error.casefold(),
+        group=group,
+        parent=optional("parent", _check_parent),
+    )
+
+
+def check_id(op_id: object) -> str:
+    """Return a valid ID of a job."""
+    return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
+
+
+def _check_status(status: Any) -> list[str]:
+    if status not in STATUSES:
+        raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
+    return [status]
+
+
+def _check_group(group: Any) -> str:
+    if not (isinstance(group, str) and GROUP_ID.fullmatch(group)):
+        raise ValueError(f"group must be the ID of a group of failed jobs, as `journal status` shows it, not {group!r}")
+    return group
+
+
+def _check_parent(parent: Any) -> JobName:
+    match parent:
+        case (handler, op_id):
+            return JobName(check_name(handler, "the parent's handler", STREAM_BYTES_MAX), check_id(op_id))
+    raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
+
+
+def job_page(reader: Reader, selection: Selection, after: Any, limit: Any, now: int) -> JobPage:
+    """Return one page of the selected jobs. See `Admin.jobs`."""
+    check_int(limit, "limit", 1)
+    jobs: list[JobInfo] = []
+    last = None if after is None else _parse_place(after)
+    for examined, (place, row) in enumerate(_candidates(reader, selection, last, min(limit + 1, PAGE_RECORDS), now)):
+        is_match = selection.matches(row.record)
+        if last and ((is_match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
+            return JobPage(jobs, f"{last[0].hex()}:{last[1]}")
+        if is_match:
+            jobs.append(info_of(row))
+        last = place
+    return JobPage(jobs, None)
+
+
+def _parse_place(after: Any) -> Place:
+    mark, separator, handler = str(after).partition(":")
+    if separator and 16 <= len(mark) <= 1_024 and not len(mark) % 2 and set(mark) <= set("0123456789abcdef"):
+        return bytes.fromhex(mark), handler
+    raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
+
+
+def matching(reader: Reader, selection: Selection, now: int) -> Iterator[Row[JobRecord]]:
+    """Yield all selected jobs."""
+    return (row for _, row in _candidates(reader, selection, None, PAGE_RECORDS, now) if selection.matches(row.record))
+
+
+def _candidates(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
+    """Yield the jobs of the index that is likely to have the fewest, starting behind `after`."""
+    if selection.op_id is not None:
+        rows = reading.find_jobs(reader, [JobName(handler, selection.op_id) for handler in selection.handlers])
+        return _by_operation(reader, [partial(_listed_from, [row]) for row in rows if row], after, page)
+    if selection.error or selection.group:
+        return _by_operation(reader, [partial(recorded_from, reader, keys.FAILING)], after, page)
+    if selection.parent is not None:
+        return _children(reader, selection, selection.parent, after, page)
+    if list(selection.statuses) not in (["parked"], ["running"]):
+        if selection.labels:
+            return _labelled(reader, selection, after, page, now)
+        if selection.prefix:
+            return _with_prefix(reader, selection, selection.prefix, after, page)
+    sources: list[_Source] = []
+    for name, saved in selection.handlers.items():
+        sources += [partial(recorded_from, reader, keys.status_prefix(status, name)) for status in selection.statuses]
+        if "pending" in selection.statuses or "waiting" in selection.statuses:
+            sources.append(partial(_backlog_from, reader, name, saved.stream))
+    return _by_operation(reader, sources, after, page)
+
+
+# Indexes in the order of the jobs' operations
+
+_Source = Callable[[int, int], Iterator[Row[JobRecord]]]
+"""Takes a page size and a position, and yields the jobs whose operations are at or after it, in log order."""
 
 
 def recorded_from(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[Row]:
+    """Yield the rows whose keys have a position of at least `start` after `prefix`."""
     return scan_valid(reader, prefix + pack_u64(start), prefix_end(prefix), page)
 
 
-def _backlog(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row]:
-    return job_reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
+def _backlog_from(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row[JobRecord]]:
+    return reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
 
 
-def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, after: Any, limit: Any) -> JobPage:
-    """Return one page of the jobs that match the filters. See `Admin.jobs`."""
-    check_int(limit, "limit", 1)
-    if status not in (None, *STATUSES):
-        raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
-    position, separator, last_name = str(after or f"{reader.head() + 1}:").partition(":")
-    if not (position.isdecimal() and separator and int(position) < 1 << 62):
-        raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
-    handlers = read_handlers(reader) if handler is None else {handler: job_reading.find_handler(reader, handler)}
-    statuses = [status] if status else STATUSES
-    sources: list[Any] = []
-    for name, saved in handlers.items():
-        end = int(position) + (name < last_name)
-        if op_id is not None:
-            with contextlib.suppress(JobNotFoundError):
-                row = find_job(reader, JobName(name, op_id))
-                sources.append([row] if row.record.status in statuses and row.record.operation < end else [])
-            continue
-        reads = [partial(recorded_from, reader, status_prefix(each, name)) for each in statuses]
-        sources += [_newest_first(read, end, limit + 1) for read in reads]
-        if "pending" in statuses or "waiting" in statuses:
-            backlog = _newest_first(partial(_backlog, reader, name, saved.stream), end, limit + 1)
-            sources.append(row for row in backlog if row.record.status in statuses)
-    merged = heapq.merge(*sources, key=lambda row: (row.record.operation, row.record.handler), reverse=True)
-    jobs = [info_of(row) for row in islice(merged, limit + 1)]
-    following = f"{jobs[-2].operation_position}:{jobs[-2].handler}" if len(jobs) > limit else None
-    return JobPage(jobs[:limit], following)
+def _listed_from(rows: list[Row[JobRecord]], _page: int, start: int) -> Iterator[Row[JobRecord]]:
+    return (row for row in rows if row.record.operation >= start)
 
 
-def _newest_first(read: Callable[[int, int], Iterator[Row]], end: int, page: int) -> Iterator[Row]:
+def _by_operation(reader: Reader, sources: list[_Source], after: Place | None, page: int) -> Iterator[Found]:
+    end = reader.head() + 1
+    if after is not None:
+        end = min(end, int.from_bytes(after[0]) + 1)
+    found = [((_place_of(row), row) for row in _newest_first(source, end, page)) for source in sources]
+    merged = heapq.merge(*found, key=lambda item: item[0], reverse=True)
+    return (item for item in merged if after is None or item[0] < after)
+
+
+def _place_of(row: Row[JobRecord]) -> Place:
+    return pack_u64(row.record.operation), row.record.handler
+
+
+def _newest_first(source: _Source, end: int, page: int) -> Iterator[Row[JobRecord]]:
     """Yield the jobs whose operations precede position `end`, newest first.
 
-    `read(page, start)` scans only forwards, so this reverses ranges of positions that have fewer than `page` jobs.
+    A source scans only forwards, so this reverses ranges of positions that have fewer than `page` jobs.
     """
-    width = end
+    width, seen = end, end
     while end:
         start = max(0, end - width)
-        rows = [row for row in islice(read(page, start), page) if row.record.operation < end]
-        if len(rows) == page:  # The window may hold more. Estimate the width of one that fits.
-            width = min(width // 2, rows[-1].record.operation - rows[0].record.operation)
+        rows = islice(source(page, start), page if width > 1 else None)  # One operation can have many jobs.
+        window = list(takewhile(partial(_precedes, end), rows))
+        if len(window) >= page and width > 1:  # It may hold more. Estimate the width of one that fits.
+            seen = window[-1].record.operation
+            width = max(min(width // 2, seen - window[0].record.operation), 1)
+        elif not window and start - seen > 2 * page:  # Halve the gap to the latest job that was seen.
+            end, width = start, (start - seen) // 2
         else:
-            yield from reversed(rows)
-            end, width = start, width * (2 if rows else 8)
+            yield from sorted(window, key=_place_of, reverse=True)
+            end, width = start, width * 2
+
+
+def _precedes(end: int, row: Row[JobRecord]) -> bool:
+    return row.record.operation < end
+
+
+# Indexes of operations and labels
+
+
+def _children(reader: Reader, selection: Selection, parent: JobName, after: Place | None, page: int) -> Iterator[Found]:
+    """Yield a job's children in the order of their submission."""
+    prefix = keys.CHILDREN + keys.key_of(reading.find_job(reader, parent).record)
+    rows = scan_valid(reader, prefix + (after[0] if after else b""), prefix_end(prefix), page)
+    return _jobs_of(reader, selection, rows, len(prefix), after, page)
+
+
+def _with_prefix(reader: Reader, selection: Selection, prefix: str, after: Place | None, page: int) -> Iterator[Found]:
+    """Yield the jobs whose IDs have a prefix, by stream and ID."""
+    starts = []
+    for stream in {saved.stream for saved in selection.handlers.values()}:
+        key = store.identity_key(stream, read_epoch(reader, stream).number, prefix)
+        starts.append(key[: 1 + store.NAME_BYTES_MAX])  # The rest of a long key is a digest.
+    resume = after[0] if after else b""
+    scans = (scan_valid(reader, max(start, resume), prefix_end(start), page) for start in sorted(starts))
+    rows = (row for row in chain.from_iterable(scans) if isinstance(row.record, OperationRecord))
+    return _jobs_of(reader, selection, rows, 0, after, page)
+
+
+def _labelled(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
+    """Yield the jobs that have the rarest of the labels, most recently submitted first."""
+    prefixes = [keys.label_prefix(*label) for label in selection.labels]
+    if len(prefixes) > 1:
+        prefixes.sort(key=lambda prefix: len(first_rows(reader, prefix, PAGE_RECORDS)))
+    prefix = prefixes[0]
+    if after is None:
+        first, end = _latest_first(reader, prefix, now, TIME_MAX, page), now
+    else:
+        first = scan_valid(reader, prefix + after[0], prefix_end(prefix + after[0][:8]), page)
+        end = int.from_bytes(after[0][:8])
+    rows = chain(first, _latest_first(reader, prefix, 0, end, page))
+    return _jobs_of(reader, selection, rows, len(prefix), after, page)
+
+
+def _latest_first(reader: Reader, prefix: bytes, start: int, end: int, page: int) -> Iterator[Row]:
+    """Yield the rows of a label with `start <= at < end`, latest first. Those with the same time are in key order.
+
+    A store scans only forwards, so this halves the range until a part has fewer than `page` rows, or only one time.
+    """
+
+    def scan(low: int, high: int, size: int) -> Iterator[Row]:
+        return scan_valid(reader, prefix + pack_u64(low), prefix + pack_u64(high), size)
+
+    rows = list(islice(scan(start, end, page), page))
+    if len(rows) < page:
+        yield from sorted(rows, key=lambda row: -row.record.at)
+        return
+    last = rows[-1].record.at
+    if next(scan(last + 1, end, 1), None) is None:
+        yield from scan(last, last + 1, page)
+        yield from _latest_first(reader, prefix, start, last, page)
+    else:
+        middle = (last + 1 + end) // 2
+        yield from _latest_first(reader, prefix, middle, end, page)
+        yield from _latest_first(reader, prefix, start, middle, page)
+
+
+def _jobs_of(
+    reader: Reader, selection: Selection, rows: Iterable[Row], prefix_bytes: int, after: Place | None, page: int
+) -> Iterator[Found]:
+    """Yield the jobs that records of operations, submissions or labels refer to. `rows` may start with `after`."""
+    remaining = iter(rows)
+    while batch := list(islice(remaining, page)):
+        names = {}
+        for row in batch:
+            record, mark = row.record, row.key[prefix_bytes:]
+            for handler, saved in selection.handlers.items():
+                is_listed = after is not None and mark == after[0] and handler <= after[1]
+                if saved.stream == record.stream and getattr(record, "handler", handler) == handler and not is_listed:
+                    names[mark, handler] = JobName(handler, record.op_id, record.epoch, record.stream)
+        jobs = reading.find_jobs(reader, list(names.values()))
+        yield from ((place, job) for place, job in zip(names, jobs, strict=True) if job)
+
+
+def label_names(reader: Reader) -> list[str]:
+    """Return the names of the labels of one page of jobs. The keys are digests, so that is a random sample."""
+    return sorted({name for row in first_rows(reader, keys.LABELS, PAGE_RECORDS) for name, _ in row.record.labels})

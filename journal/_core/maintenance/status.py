@@ -4,29 +4,26 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
 from journal import _job_keys as keys
-from journal._admin_values import Activity, HandlerStatus, Pause, Status, WorkerInfo
+from journal._admin_values import Activity, HandlerStatus, Pause, RunningCall, Status, UnconfirmedRestore, WorkerInfo
 from journal._core.jobs import late_successes, reading as job_reading
-from journal._core.jobs.pauses import read_pauses
-from journal._core.jobs.reading import read_handlers
+from journal._core.jobs.pauses import read_pauses, read_saved_effects
+from journal._core.jobs.reading import info_of, read_handlers
 from journal._core.log import outbox
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
-from journal._core.maintenance.monitoring import needing_attention
+from journal._core.maintenance.flow_status import FindZone, limit_statuses, schedule_statuses
+from journal._core.maintenance.monitoring import effect_detail, needing_attention
 from journal._core.maintenance.search import recorded_from
 from journal._job_keys import FINISH_TIMES, status_prefix
-from journal._records import (
-    STATUSES,
-    UNCERTAIN,
-    UNFINISHED,
-    HandlerRow,
-    JobRecord,
-)
+from journal._records import INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
 from journal._store import (
+    OPEN,
     OUTBOX,
     PAGE_RECORDS,
     REFUSED,
@@ -44,37 +41,78 @@ ACTIVITY_JOBS_MAX: Final = 1_000
 """`activity` reads at most this many finished jobs, and this many operations of each stream."""
 
 
-def status(store: Any, now: int) -> Status:
+def status(store: Any, now: int, find_zone: FindZone) -> Status:
     """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
-    head, restored = store.head(), read_restored(store)
+    head = store.head()
     listed = job_reading.read_workers(store).values()
-    workers = [WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in listed]
+    workers = _workers(store, listed)
     handlers = _handler_statuses(store, read_handlers(store), now)
     counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
     phases = [state.record.phase for state in needing_attention(store)]
-    is_unconfirmed = restored is not None and not restored.confirmed_at
-    ages = [(now - outbox.entry_of(row).at) / 1e9 for row in islice(recorded_from(store, OUTBOX, 1, 0), 1)]
+    first_entries = [outbox.entry_of(row) for row in job_reading.first_rows(store, OUTBOX, 1)]
+    ages = [(now - entry.at) / 1e9 for entry in first_entries if not entry.reason]  # A malformed one has no time.
     duplicates = sum(1 for _ in late_successes.read_duplicates(store))
-    pauses = [Pause(p.kind, p.name, p.at, p.actor, p.note) for p in read_pauses(store) if p.state == "paused"]
+    pauses = _pauses(store)
     refused = store.count(REFUSED)
+    is_full = store.is_full() or any(worker.is_full for worker in listed)
+    effects = read_saved_effects(store)
+    restore = None
+    if (mark := read_restored(store)) and not mark.confirmed_at:
+        without_lookup = [name for name, effect in effects.items() if not effect.has_lookup]
+        restore = UnconfirmedRestore(mark.incarnation, mark.at, sum(counts.values()), without_lookup)
     return Status(
         at=now,
         head=head,
-        needs_operator=bool(counts["parked"] or phases or duplicates or refused or is_unconfirmed),
+        needs_operator=bool(counts["parked"] or phases or duplicates or refused or restore or is_full),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
         uncertain=phases.count(UNCERTAIN),
         stalled=len(phases) - phases.count(UNCERTAIN),
         outbox=store.count(OUTBOX),
         outbox_seconds=max([0.0, *ages]),
         refused=refused,
-        restore_unconfirmed=is_unconfirmed,
-        handlers=handlers,
-        workers=workers,
-        overdue=sum(len(worker.overdue) for worker in listed),
+        restore_unconfirmed=restore is not None,
+        restore=restore,
+        is_full=is_full,
+        overdue=sum(len(worker.overdue) for worker in workers),
         duplicates=duplicates,
+        oldest_call=_oldest_call(store),
+        handlers=handlers,
+        effects=list(effects),
+        workers=workers,
         pauses=pauses,
+        limits=limit_statuses(store, listed, now),
+        schedules=schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone),
         **counts,
     )
+
+
+def _pauses(reader: Reader) -> list[Pause]:
+    pauses = {row.position: row.record for row in read_pauses(reader) if row.record.state == "paused"}
+    return [Pause(each.kind, each.name, each.at, each.actor, each.note, position) for position, each in pauses.items()]
+
+
+def _workers(reader: Reader, listed: Collection[WorkerRow]) -> list[WorkerInfo]:
+    """Return the workers with their jobs. The claims of several workers in one process cannot be told apart."""
+    claims = {keys.key_of(row.record): row for row in scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))}
+    overdue = [[info_of(claims.pop(key)) for key in worker.overdue if key in claims] for worker in listed]
+    workers = []
+    for worker, late in zip(listed, overdue, strict=True):
+        own = [key for key, row in claims.items() if row.record.owner == worker.owner]
+        own = [key for key in own if claims[key].record.handler in worker.handlers]
+        jobs = [info_of(claims.pop(key)) for key in own[: worker.concurrency]]
+        fields = (worker.host, worker.pid, worker.started_at, worker.concurrency, worker.handlers)
+        workers.append(WorkerInfo(*fields, jobs=jobs, overdue=late))
+    return sorted(workers, key=lambda worker: (worker.host, worker.pid))
+
+
+def _oldest_call(store: Store) -> RunningCall | None:
+    is_alive = cache(partial(job_reading.is_alive, store))
+    intents = (row for row in scan_valid(store, OPEN, prefix_end(OPEN)) if row.record.phase is INTENT)
+    oldest = min((row for row in intents if is_alive(row.record.owner)), key=lambda row: row.record.at, default=None)
+    if oldest is None:
+        return None
+    effect = effect_detail(store, oldest)
+    return RunningCall(effect.record.key, effect.name, oldest.record.at, effect.worker)
 
 
 def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:

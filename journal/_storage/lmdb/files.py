@@ -178,6 +178,14 @@ def full_disk_reason(path: str, error: BaseException) -> str | None:
     return None
 
 
+def is_disk_full(directory: str) -> bool:
+    """Return whether a directory's disk has almost no free space."""
+    try:
+        return _platform.free_bytes(directory) < _NEARLY_FULL_BYTES
+    except OSError:  # The directory was moved while the journal is open.
+        return False
+
+
 def check_free_space(journal: str, directory: str, needed_bytes: int) -> None:
     """Raise `JournalFullError` if a copy would fill the disk."""
     free = _platform.free_bytes(directory)

@@ -48,7 +48,7 @@ class Reserve:
         self._page_bytes: int = environment.run(lambda _: environment.lmdb.stat()["psize"])
         self._allocated = 0
         self._usable = 0  # both allocated and mapped
-        self._is_full = False
+        self.is_full = False
         self._outcome_pages = 1
 
     def expect_outcome(self, size: int) -> None:
@@ -71,10 +71,10 @@ class Reserve:
         if batch.outcome_bytes:
             self.expect_outcome(batch.outcome_bytes)
         estimate = taken + appended + _ROW_PAGES * (batch.touched + 1)
-        if not self._is_full and (pages + estimate) * page_bytes + required <= self._usable:
+        if not self.is_full and (pages + estimate) * page_bytes + required <= self._usable:
             return
         is_new_work = space_class is SpaceClass.NEW_WORK
-        if is_new_work and self._is_full:
+        if is_new_work and self.is_full:
             required += RETRY_BYTES
         taken += self._tree_pages(txn, batch.touched)
         wanted = (pages + taken) * page_bytes + required
@@ -83,10 +83,10 @@ class Reserve:
             code = self._allocate(min(wanted, map_bytes), pages * page_bytes)
             self._usable = min(self._allocated, map_bytes)
             if wanted > self._usable and not self._has_free_pages(info, taken, required, is_new_work=is_new_work):
-                self._is_full |= is_new_work
+                self.is_full |= is_new_work
                 raise OSError(code, os.strerror(code)) if code else lmdb.MapFullError("no space left for outcomes")
         if is_new_work:
-            self._is_full = False
+            self.is_full = False
 
     def has_pending_pages(self, snapshot: Snapshot) -> bool:
         """Return whether the last commit freed many pages. LMDB reuses them only after one more commit."""

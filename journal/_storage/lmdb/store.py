@@ -157,6 +157,10 @@ class LmdbStore:
 
         return self._read(status)
 
+    def is_full(self) -> bool:
+        """Return whether the last new work was refused for lack of space, or the disk is full."""
+        return bool(self.owner and self._reserve.is_full) or files.is_disk_full(self.location)
+
     def in_transaction(self) -> bool:
         """Return whether the calling thread is inside an LMDB transaction."""
         return self._environment.thread.in_transaction.locked()

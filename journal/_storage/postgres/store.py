@@ -133,6 +133,9 @@ class PostgresStore(QueryReader):
         self.client.call(MANAGE, b"mark_restored", self.session.witness.to_jsonb())
         self.head()
 
+    def is_full(self) -> bool:
+        return self._writer.is_full
+
     def in_transaction(self) -> bool:
         return False
 

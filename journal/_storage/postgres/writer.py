@@ -54,12 +54,13 @@ class _Entry(msgspec.Struct):
 
 
 class Writer:
-    """Commits the writes of one owner, one batch at a time."""
+    """Commits the writes of one owner, one batch at a time. `is_full` is set until records can be appended again."""
 
     def __init__(self, session: ServerSession, owner: int) -> None:
         self._session = session
         self._location = session.client.address.location
         self._owner = owner
+        self.is_full = False
         self._number = 0
         self._unanswered = 0  # the number of a batch that may have been applied, or may still arrive
         self._incarnation = (-1, "")  # with the `restored_at` for which it was read
@@ -156,6 +157,8 @@ class Writer:
             for entry, result in zip(entries, batch.results(reply.result), strict=True):
                 entry.pending.result = self._result(entry, result)
             self._unanswered = 0
+            if self.is_full and any(map(_has_appended, entries)):
+                self.is_full = False
 
         self._number += 1
         try:
@@ -192,10 +195,16 @@ class Writer:
 
     def _public_error(self, error: StatementError) -> Exception:
         if error.code == DISK_FULL:
+            self.is_full = True
             return JournalFullError(self._location, str(error))
         if error.code == LOCK_TIMEOUT:
             return JournalBusyError(self._location, None, "a table is locked", "check pg_locks, then retry")
         return self._session.client.public_error(error)
+
+
+def _has_appended(entry: _Entry) -> bool:
+    result = entry.pending.result
+    return isinstance(result, Receipt) and bool(result.write.records)
 
 
 def _opens_intent(write: Write) -> bool:

@@ -72,7 +72,7 @@ class Services:
         self._started_at = session.ctx.now()
         self._ticker = Ticker(session.ctx, session.handle.hooks, session.app.handlers.values(), session.schedule_starts)
         self._poller = sweeps.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
-        self._effects = frozenset(session.registry.effect_names())
+        self._effects = frozenset(session.registry.effects())
         self._row_key = store.WORKERS + store.pack_u64(queue.worker)
         self._listed: dict[int, WorkerRow] = {}
         self._surveyed_at = self._liveness_at = -math.inf
@@ -252,7 +252,9 @@ class Services:
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status
             ]
         if rows:
-            self._session.run(_commit(Write(rows=rows)))
+            # Other processes learn from this row that the journal is full.
+            space_class = store.SpaceClass.CLEANUP if own.is_full else store.SpaceClass.NEW_WORK
+            self._session.run(_commit(Write(rows=rows, space_class=space_class)))
         return False
 
     def _own_row(self) -> WorkerRow:
@@ -268,6 +270,8 @@ class Services:
             opened_after=app.opened_after,
             declared=tuple(sorted(app.declared)),
             overdue=tuple(overdue),
+            limits=tuple((name, each.concurrency, each.rate, each.period) for name, each in app.limits.items()),
+            is_full=self._ctx.store.is_full(),
         )
 
     def unlist(self) -> None:

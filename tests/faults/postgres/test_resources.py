@@ -12,6 +12,7 @@ import pytest
 
 import journal
 from journal import Accepted, Journal, JournalFullError, JournalUnavailableError
+from journal.admin import Admin
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open, Recipient, eventually
@@ -109,12 +110,14 @@ def test_full_disk_allows_reads_and_loses_no_outcome(
     with pytest.raises(JournalFullError):
         recipient.effect(j, after)
     assert recipient.deliveries(after) == []
+    assert Admin(j).status().is_full
     sql(cluster.url, "SELECT barrier() FROM generate_series(1, 1000)")  # as if many handles had read
     assert open_journal(readonly=True).head() == j.head()
     filler.unlink()
 
     assert j.effect(during, run=unused()) == Accepted(os.getpid(), "run")
     recipient.effect(j, after)
+    assert not Admin(j).status().is_full
     audit.check(["before", during, after])
 
 

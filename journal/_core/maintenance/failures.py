@@ -1,0 +1,68 @@
+"""Grouping the unfinished jobs that have an error by its cause."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+from typing import Final
+
+from journal._admin_values import FailureGroup
+from journal._codec.keys import decode_key
+from journal._job_keys import FAILING
+from journal._records import JobRecord
+from journal._store import Reader, digest, encode, prefix_end, scan_valid
+
+FAILING_JOBS_MAX: Final = 10_000
+"""The jobs that `failure_groups` reads. The overview page calls it every few seconds."""
+GROUP_ID: Final = re.compile(r"[0-9a-f]{10}")
+
+_WORD: Final = re.compile(r"[\w@.+-]+")
+_VARYING: Final = re.compile(r"[\d@]|_[a-z]*[A-Z][A-Z]*[a-z]")
+"""Marks a word as a number, an address or an ID such as `req_xKqTfb`."""
+
+
+def failure_groups(reader: Reader) -> list[FailureGroup]:
+    """Return the groups of parked jobs, and then the others, each with the largest first. See `Admin.failures`."""
+    groups: dict[str, list[JobRecord]] = {}
+    for row in islice(scan_valid(reader, FAILING, prefix_end(FAILING)), FAILING_JOBS_MAX):
+        groups.setdefault(group_of(row.record), []).append(row.record)
+    found = [_summarize(group, jobs) for group, jobs in groups.items()]
+    return sorted(found, key=lambda group: (group.status != "parked", -group.count))
+
+
+def _summarize(group: str, jobs: list[JobRecord]) -> FailureGroup:
+    first = jobs[0]
+    return FailureGroup(
+        id=group,
+        count=len(jobs),
+        handler=first.handler,
+        status=first.status,
+        reason=first.reason,
+        effect=_effect_name(first),
+        error=first.error or "",
+        example=first.op_id,
+        since=min(job.at for job in jobs),
+    )
+
+
+def group_of(job: JobRecord) -> str:
+    """Return the `FailureGroup.id` of a job that has an error."""
+    kind, _, text = (job.error or "").partition(": ")
+    if job.effect:
+        text = text.replace(repr(decode_key(job.effect)), "*")
+    own = {job.op_id, *(value for _, value in job.labels)}
+
+    def mask(word: re.Match[str]) -> str:
+        return "*" if word[0].rstrip(".") in own or _VARYING.search(word[0]) else word[0]
+
+    cause = (job.handler, job.status, job.reason, _effect_name(job), kind, _WORD.sub(mask, text))
+    return digest(encode(cause)).hex()[:10]
+
+
+def _effect_name(job: JobRecord) -> str | None:
+    """Return the name in the key of the effect that stopped a job. A low-level effect's key may have none."""
+    key = decode_key(job.effect) if job.effect else None
+    match key:
+        case (job.handler, job.epoch, job.op_id, str(name), *_) | (str(name), *_):
+            return name
+    return None

@@ -1,0 +1,126 @@
+"""Finding jobs with `Admin.jobs`."""
+
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from journal import App, JobNotFoundError, Retry
+from journal.admin import Admin
+from tests.support.incident import Collector, handler_of
+from tests.support.mailer import BY
+
+
+def all_pages(admin: Admin, limit: int, **filters: Any) -> list[str]:
+    page = admin.jobs(limit=limit, **filters)
+    found = list(page.jobs)
+    while page.next:
+        page = admin.jobs(limit=limit, after=page.next, **filters)
+        found += page.jobs
+    return [f"{job.handler[0]}/{job.id}" for job in found]
+
+
+@pytest.mark.parametrize("limit", [1, 3, 50])
+def test_search_by_label_lists_the_latest_submission_first(collector: Collector, limit: int) -> None:
+    for batch, seconds in (("a", 1), ("bcdef", 86_400), ("g", 0.001), ("h", 1), ("ij", 1), ("k", -1_000)):
+        collector.submit(*batch)
+        collector.submit(batch.upper(), customer="ben")
+        collector.clock.advance(seconds)
+
+    found = all_pages(collector.admin, limit, labels={"customer": "ann"})
+
+    assert "".join(name[-1] for name in found) == "kijhgbcdefa"
+
+
+def test_search_by_several_labels_needs_all_of_them(app: App) -> None:
+    work = handler_of(app, name="work", labels=lambda order: {"even": str(order % 2), "small": str(order < 2)})(
+        lambda _: 0
+    )
+    work.submit_all((str(number), number) for number in range(4))
+    admin = Admin(app.journal)
+
+    assert all_pages(admin, 1, labels={"even": "1", "small": "True"}) == ["w/1"]
+    assert admin.label_names() == ["even", "small"]
+
+
+@pytest.mark.parametrize("limit", [1, 50])
+def test_search_by_prefix_covers_all_handlers_and_streams(app: App, limit: int) -> None:
+    handlers = [handler_of(app, stream, name=name)(lambda _: None) for stream, name in ("sa", "sb", "tc")]
+    long = "in-" + "x" * 600
+    handlers[0].submit_all((name, 0) for name in ("in-2", "in-1", "other", f"{long}1"))
+    app.recover()
+    handlers[2].submit("", id="in-3")
+    admin = Admin(app.journal)
+
+    assert all_pages(admin, limit, prefix="in-") == [
+        *("a/in-1", "b/in-1", "a/in-2", "b/in-2", f"a/{long}1", f"b/{long}1", "c/in-3")
+    ]
+    assert all_pages(admin, limit, prefix=long, handler="b") == [f"b/{long}1"]
+    assert all_pages(admin, limit, prefix=f"{long}2") == []
+    assert all_pages(admin, limit, id="in-1") == ["b/in-1", "a/in-1"]
+
+
+@pytest.mark.parametrize("limit", [1, 50])
+def test_search_by_error_finds_only_unfinished_jobs(app: App, limit: int) -> None:
+    def fail(text: str) -> None:
+        raise ValueError(text)
+
+    handlers = [app.handler("orders", name=name, retry=Retry(1))(fail) for name in "abc"]
+    handlers[0].submit_all([("1", "No Route"), ("2", "declined"), ("3", "no route to host")])
+    app.recover()
+    admin = Admin(app.journal)
+    admin.cancel("b", "3", **BY)
+
+    assert all_pages(admin, limit, error="NO ROUTE") == ["c/3", "a/3", "c/1", "b/1", "a/1"]
+
+
+def test_search_by_parent_lists_children_in_order(app: App) -> None:
+    child = handler_of(app, name="child", retry=Retry(1))(lambda order: 1 // order)
+    parent = handler_of(app, name="parent")(lambda names: len(child.submit_all((name, name == "y") for name in names)))
+    parent.submit_all([("one", "zyx"), ("two", "w")])
+    app.recover()
+    admin = Admin(app.journal)
+
+    assert all_pages(admin, 2, parent=("parent", "one")) == ["c/z", "c/y", "c/x"]
+    assert all_pages(admin, 2, parent=("parent", "one"), error="ZeroDivision") == ["c/x", "c/z"]
+
+
+def test_page_ends_after_a_bounded_search(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._core.maintenance.search.EXAMINED_JOBS_MAX", 2)
+    collector.submit(*"abcde")
+    collector.admin.cancel("collect", "e", **BY)
+    filters: Any = {"labels": {"customer": "ann"}, "status": "cancelled"}
+
+    page = collector.admin.jobs(limit=1, **filters)
+
+    assert (page.jobs, page.next is not None) == ([], True)
+    assert all_pages(collector.admin, 1, **filters) == ["c/e"]
+
+
+@pytest.mark.parametrize(
+    "filters, error",
+    [
+        ({"handler": "colect"}, ValueError),
+        ({"labels": {"customer": 7}}, TypeError),
+        ({"labels": "customer=ann"}, TypeError),
+        ({"error": ""}, ValueError),
+        ({"group": "all"}, ValueError),
+        ({"parent": "nightly"}, TypeError),
+        ({"parent": ("nightly", "never")}, JobNotFoundError),
+        ({"after": "abc:collect"}, ValueError),
+    ],
+)
+def test_malformed_filter_is_rejected(filters: Any, error: type[Exception]) -> None:
+    collector = Collector(":memory:")
+    with collector.app.journal, pytest.raises(error):
+        collector.admin.jobs(**filters)
+
+
+def test_old_jobs_are_found_in_few_reads(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
+    collector.park(*"abcd")
+    store = collector.app.journal._store
+    monkeypatch.setattr(store, "head", lambda: 10**9)  # as if many other records had followed
+    monkeypatch.setattr(store, "scan", scan := Mock(wraps=store.scan))
+
+    assert [job.id for job in collector.admin.jobs(status="parked", limit=2).jobs] == ["d", "c"]
+    assert scan.call_count < 50
