@@ -36,6 +36,10 @@ Actor = Annotated[
     ),
 ]
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why you make this change.")]
+OptionalReason = Annotated[
+    str | None,
+    typer.Option("--reason", metavar="TEXT", help="Why you make this change. Required, except with `--dry-run`."),
+]
 Position = Annotated[
     int | None,
     typer.Option("--at", metavar="POSITION", help="Fail unless the position from `journal show` is still current."),
@@ -80,6 +84,13 @@ def _open_log(path: Path) -> Iterator[TextIO]:
             file.close()
         except OSError as error:  # The journal suppresses errors from its logger.
             fail(f"the change was recorded, but writing to {path} failed: {error}")
+
+
+def require_reason(reason: str | None) -> str:
+    """Return the value of an `OptionalReason`, or exit if it is missing."""
+    if reason is None:
+        fail("missing option '--reason'; state why you make this change")
+    return reason
 
 
 def confirm(question: str) -> None:

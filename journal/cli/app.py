@@ -1,6 +1,7 @@
 """The Typer application: command registration and usage errors."""
 
 import contextlib
+import difflib
 import importlib.metadata
 import os
 from collections.abc import Callable, Iterator
@@ -13,20 +14,19 @@ from typer.core import TyperCommand, TyperGroup
 from journal._runtime.handle import is_postgres_url
 from journal.cli import jobs as job_commands, postgres
 from journal.cli.audit import audit
-from journal.cli.backup import backup, restore
+from journal.cli.backup import backup, confirm_restored, restore
 from journal.cli.common import fail
 from journal.cli.compact import compact
 from journal.cli.demo.command import demo
-from journal.cli.effects import effects
-from journal.cli.export import export
-from journal.cli.log import log
+from journal.cli.effects import acknowledge, effects, late
+from journal.cli.log import export, log
 from journal.cli.migrate import migrate
 from journal.cli.move import move
 from journal.cli.resolve import resolve
+from journal.cli.schedules import run_schedule, schedules
 from journal.cli.show import show
-from journal.cli.stats import stats
+from journal.cli.stats import stats, streams
 from journal.cli.status import status
-from journal.cli.streams import streams
 from journal.cli.ui import ui
 from journal.cli.vacuum import vacuum
 from journal.cli.verify import verify
@@ -36,6 +36,11 @@ DISTRIBUTION = "effect-journal"
 
 _UsageError: Final[Any] = typer.BadParameter.__base__
 """The base class of parser errors, which Typer does not export."""
+_HARMLESS: Final = (
+    *("status", "jobs", "show", "ui", "check", "schedules", "demo"),
+    *("effects", "audit", "verify", "log", "stats", "backup", "outbox", "owners"),
+)
+"""The commands that change nothing in a journal. No other is suggested for an unknown command."""
 
 
 @contextlib.contextmanager
@@ -68,8 +73,10 @@ class _Command(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         with _handle_usage_errors(ctx):
             if (default := os.environ.get("JOURNAL_URL")) and self.params[0].name == "path":
-                first = str(self.make_parser(ctx).parse_args(list(args))[0].get("path"))
-                if not is_postgres_url(first) and not os.access(Path(first, "data.mdb"), os.F_OK):
+                parsed = self.make_parser(ctx).parse_args(list(args))[0]
+                first = str(parsed.get("path"))
+                has_location = is_postgres_url(first) or os.access(Path(first, "data.mdb"), os.F_OK)
+                if not has_location and not isinstance(parsed.get("target"), str):  # An app has its own.
                     args = [default, *args]
             return super().parse_args(ctx, args)
 
@@ -88,6 +95,10 @@ class _Commands(TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         if (name := " ".join(args[:2])) in self.commands:
             args = [name, *args[2:]]
+        if args[0] not in self.commands and not args[0].startswith("-") and not ctx.resilient_parsing:
+            guesses = difflib.get_close_matches(args[0], _HARMLESS, n=1)
+            advice = f"did you mean {guesses[0]!r}?" if guesses else f"see {ctx.command_path} --help"
+            fail(f"no such command {args[0]!r}; {advice}")
         with _handle_usage_errors(ctx):
             return super().resolve_command(ctx, args)
 
@@ -115,38 +126,51 @@ def journal(
     """
 
 
-_COMMANDS: dict[str, tuple[Callable[..., None], ...]] = {
-    "Get started": (demo,),
-    "Run": (worker, check),
-    "Operate": (
-        status,
-        ui,
-        job_commands.jobs,
-        show,
-        resolve,
-        job_commands.retry,
-        job_commands.cancel,
-        job_commands.deliver,
-        job_commands.pause,
-        job_commands.resume,
-        job_commands.retire,
-    ),
-    "Inspect": (stats, streams, log, effects, verify, audit, export),
-    "Maintain": (job_commands.erase, compact, vacuum, backup, restore, move),
+_COMMANDS: dict[str, dict[str, Callable[..., None]]] = {
+    "Every day": {
+        "status": status,
+        "jobs": job_commands.jobs,
+        "show": show,
+        "retry": job_commands.retry,
+        "cancel": job_commands.cancel,
+        "resolve": resolve,
+        "pause": job_commands.pause,
+        "resume": job_commands.resume,
+        "ui": ui,
+    },
+    "Run": {"worker": worker, "check": check, "schedules": schedules, "deliver": job_commands.deliver, "demo": demo},
+    "Inspect": {"effects": effects, "audit": audit, "verify": verify, "log": log, "stats": stats},
+    "Maintain": {
+        "backup": backup,
+        "restore": restore,
+        "confirm-restored": confirm_restored,
+        "migrate": migrate,
+        "move": move,
+        "retire": job_commands.retire,
+        "erase": job_commands.erase,
+        "compact": compact,
+        "vacuum": vacuum,
+    },
+    "PostgreSQL": {"outbox": postgres.outbox, "owners": postgres.owners},
 }
 for panel, commands in _COMMANDS.items():
-    for command in commands:
-        app.command(command.__name__, cls=_Command, rich_help_panel=panel)(command)
+    for name, command in commands.items():
+        app.command(name, cls=_Command, rich_help_panel=panel)(command)
 
-_POSTGRES_COMMANDS: dict[str, Callable[..., None]] = {
-    "migrate": migrate,
-    "mark-restored": postgres.mark_restored,
-    "owners": postgres.owners,
-    "owners retire": postgres.retire_owner,
-    "late": postgres.late,
-    "outbox": postgres.outbox,
+_SUBCOMMANDS: dict[str, Callable[..., None]] = {
+    "effects acknowledge": acknowledge,
+    "schedules run": run_schedule,
     "outbox retry": postgres.retry_refused,
     "outbox discard": postgres.discard_refused,
+    "owners retire": postgres.retire_owner,
 }
-for name, command in _POSTGRES_COMMANDS.items():
-    app.command(name, cls=_Command, rich_help_panel="PostgreSQL")(command)
+"""The help of their parents lists these."""
+ALIASES: dict[str, Callable[..., None]] = {
+    "export": export,
+    "late": late,
+    "mark-restored": postgres.mark_restored,
+    "streams": streams,
+}
+"""The commands of version 0.2 that are now options of other commands."""
+for name, command in (_SUBCOMMANDS | ALIASES).items():
+    app.command(name, cls=_Command, hidden=True)(command)

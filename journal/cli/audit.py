@@ -1,6 +1,6 @@
-"""`journal audit`: compare structured logs with the journal.
+"""`journal audit`: compare the journal with the recipients' records, or with structured logs.
 
-Only lines with the journal's ID are compared. They are JSON, or contain the library's standard logging message. With
+Only log lines with the journal's ID are compared. They are JSON, or contain the library's standard logging message. With
 structlog's JSONRenderer, `event` is the event name. With
 ProcessorFormatter on a standard logging handler, `event` is a message whose first word is the event name.
 """
@@ -13,17 +13,20 @@ import re
 import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import msgspec
 import typer
 
-from journal import Journal, LogEntry
+from journal import Journal, JournalError, LogEntry
 from journal._codec.keys import key_text
 from journal._core.maintenance.entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal.cli import common
 from journal.cli.progress import ProgressCallback, ignore_progress, progress
+from journal.cli.worker import import_app
+from journal.errors import error_text
 
 EVENTS: Final = {
     "operation": "operation_committed",
@@ -65,6 +68,7 @@ _RECORD_FIELDS: Final = (
 """Fields compared for the line that reports a record's commit. Other fields may have been added by the application."""
 _FIELD: Final = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|-?\d[\d.]*|True|False)""")
 _MESSAGE: Final = re.compile(rf"\b(\w+)(?= journal_id=')((?:{_FIELD.pattern})+)")
+_UNIT_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 _READ_ERRORS: Final = (OSError, EOFError, zlib.error)
 
@@ -92,23 +96,82 @@ class Discrepancy(msgspec.Struct, frozen=True):
 
 
 def audit(
-    path: common.JournalPath,
+    path: common.JournalPath = None,
     logs: Annotated[
-        list[Path],
+        list[Path] | None,
         typer.Argument(
-            metavar="LOG...",
+            metavar="[LOG...]",
             exists=True,
             dir_okay=False,
             help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
         ),
-    ],
+    ] = None,
+    *,
+    target: Annotated[
+        str | None, typer.Option("--app", metavar="MODULE:APP", help="Ask the recipients of this App's effects.")
+    ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="TIME", help="With `--app`: such as `2027-01-31T02:00` (UTC), or `24h` ago."),
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option("--until", metavar="TIME", help="The end of the period. Defaults to now.")
+    ] = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Compare logs with the journal.
+    """Compare the journal with the recipients' records, or with logs.
 
-    Every log line must match its journal record. Every effect or job record in the range that the logs cover must have
-    a log line. If the logs have no info events, only warnings are required. Exits with 1 if there are differences.
+    With `--app` and `--since`, each `@effect.audit` function lists what its recipient has done. The command reports
+    effects that are missing there, duplicated, unknown to the journal, or found although they are uncertain or failed.
+
+    With `PATH` and log files, every log line must match its journal record. Every effect or job record in the range that
+    the logs cover must have a log line. If the logs have no info events, only warnings are required.
+
+    Exits with 1 if there are differences.
     """
+    if target is not None and since is not None and path is None:
+        _audit_recipients(target, since, until, as_json)
+    elif logs and (target, since, until) == (None, None, None):
+        _audit_logs(path, logs, as_json)
+    else:
+        common.fail("missing or conflicting arguments; pass either --app with --since, or PATH with log files")
+
+
+def _audit_recipients(target: str, since: str, until: str | None, as_json: bool) -> None:
+    period = _parse_time(since, "--since"), None if until is None else _parse_time(until, "--until")
+    app = import_app(target)
+    with common.handle_errors(), progress("comparing", hidden=as_json):
+        try:
+            findings = list(app.audit(*period))
+        except (JournalError, ValueError):
+            raise
+        except Exception as error:  # noqa: BLE001 - an uncaught one would exit with 1, which means findings
+            common.fail(f"the audit did not finish: {error_text(error)}")
+    for finding in findings:
+        if as_json:
+            common.print_json(msgspec.to_builtins(finding, enc_hook=repr))  # A proof can be any object.
+        else:
+            common.print_line(f"{finding.kind}: {finding.problem}")
+    if findings:
+        raise typer.Exit(common.EXIT_FOUND)
+    if not as_json:
+        common.print_line("no differences found")
+
+
+def _parse_time(text: str, option: str) -> datetime | float:
+    """Parse a time, or a duration before now as seconds."""
+    if duration := re.fullmatch(r"(\d{1,9})([smhd])", text):
+        return int(duration[1]) * _UNIT_SECONDS[duration[2]]
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        common.fail(
+            f"{option} {text} is not a time; pass one such as 2027-01-31T02:00, or a duration such as 24h or 7d"
+        )
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+
+
+def _audit_logs(path: Path | str, logs: list[Path], as_json: bool) -> None:
     with common.open_journal(path) as j:
         lines, has_unparsed_lines = defaultdict(list), False
         with progress("reading logs", hidden=as_json):

@@ -1,4 +1,4 @@
-"""`journal backup` and `journal restore`."""
+"""`journal backup`, `restore` and `confirm-restored`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ import typer
 
 import journal
 from journal import Cursor
-from journal.cli import common
+from journal.admin import UnconfirmedRestore
+from journal.cli import actions, common, postgres
 from journal.cli.progress import progress
 
 
@@ -28,21 +29,75 @@ def backup(
 
 
 def restore(
-    source: Annotated[Any, common.location_argument("BACKUP", "The backup directory.")],
-    path: Annotated[
-        Any, common.location_argument("PATH", "A new or empty directory, or the URL of a new or empty journal.")
+    source: Annotated[
+        Any, common.location_argument("BACKUP", "The backup directory. With `--mark`, the journal's URL.")
     ],
+    path: Annotated[
+        Any, common.location_argument("[PATH]", "A new or empty directory, or the URL of a new or empty journal.")
+    ] = None,
+    *,
+    mark: Annotated[
+        bool,
+        typer.Option("--mark", help="Copy nothing, but declare that a PostgreSQL journal was restored by other means."),
+    ] = False,
     as_json: common.AsJson = False,
 ) -> None:
     """Restore a journal from a backup.
 
-    Effects may have run since the backup. Until you call `confirm_restored()`, an effect with no record is therefore
-    looked up instead of run.
+    Effects may have run since the backup. Until you run `journal confirm-restored`, an effect with no record is
+    therefore looked up instead of run.
     """
+    if mark == (path is not None):
+        common.fail("a restore needs two locations; pass BACKUP and PATH, or --mark and one URL")
+    if mark:
+        postgres.mark_restored(source, as_json)
+        return
     with common.handle_errors():
         with progress("copying", hidden=as_json):
             head = journal.restore(source, path)
         _print_result(head, path, as_json)
+
+
+def confirm_restored(
+    path: common.JournalPath,
+    *,
+    reason: actions.OptionalReason = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what is affected and change nothing.")] = False,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Let effects run again after a restore or failover.
+
+    Shows how many jobs are affected and which effects have no lookup, and asks for confirmation on a terminal. Exits
+    with 1 if there is no unconfirmed restore.
+    """
+    with actions.open_admin(path, log, readonly=dry_run) as admin:
+        restored = admin.status().restore
+        if restored is None:
+            common.fail("the journal has no unconfirmed restore; nothing was changed", common.EXIT_FOUND)
+        for line in describe_restore(restored):
+            (common.warn if as_json else common.print_line)(line)
+        if not dry_run:
+            reason = actions.require_reason(reason)
+            actions.confirm("Let effects run again?")
+            if not admin.confirm_restored(actor=actor, reason=reason, expected_id=restored.id):
+                common.fail("the journal was confirmed or restored again meanwhile; check it again", common.EXIT_FOUND)
+    text = "nothing was changed" if dry_run else "the restore is confirmed"
+    common.print_report(text, as_json, **vars(restored), confirmed=not dry_run)
+
+
+def describe_restore(restored: UnconfirmedRestore) -> list[str]:
+    """Return the lines that show what a confirmation would release."""
+    lines = [
+        f"The journal is a restored copy from {common.format_time(restored.at)}, and starts no new effect until that is confirmed.",
+        f"Unfinished jobs that may have lost records: {restored.jobs:,}. They look up each effect before they run it.",
+    ]
+    if restored.without_lookup:
+        lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")
+        lines.append("If one of these happened after the backup, it happens again. Check them with their recipients.")
+    lines.append("Calls outside a job, and jobs that you submit after the confirmation, are not looked up.")
+    return lines
 
 
 def _print_result(head: Cursor, path: Path | str, as_json: bool) -> None:

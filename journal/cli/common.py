@@ -26,10 +26,12 @@ from journal import Journal, JournalError, Key
 from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
 from journal._text import (
     escape as escape,
+    format_count as format_count,
     format_duration as format_duration,
     format_key as format_key,
     format_time as format_time,
 )
+from journal.admin import Traceback
 from journal.cli import EXIT_USAGE
 
 EXIT_FOUND: Final = 1
@@ -200,3 +202,35 @@ def print_rows(rows: Iterable[Sequence[Any]], columns: Sequence[str] = ()) -> No
     for row in rows:
         table.add_row(*("" if cell is None else Text(escape(str(cell))) for cell in row))
     Console(width=_WIDTH_MAX).print(table)
+
+
+def print_table(rows: list[dict[str, Any]], columns: tuple[str, ...], as_json: bool) -> None:
+    """Print each row as JSON, or else some columns as a table."""
+    if as_json:
+        for row in rows:
+            print_json(row)
+        return
+    formats: dict[str, Any] = {
+        "at": format_time,
+        "key": format_key,
+        "proof": lambda proof: format_json(proof) or "null",
+    }
+    print_rows(
+        ([formats[name](row[name]) if name in formats else row[name] for name in columns] for row in rows), columns
+    )
+
+
+def print_report(text: str, as_json: bool, **fields: object) -> None:
+    """Print the result of an action, as a sentence or as JSON."""
+    if as_json:
+        print_json(fields)
+    else:
+        print_line(text)
+
+
+def print_traceback(failure: Traceback) -> None:
+    """Print a traceback after an empty line and a title. Its lines are indented, so that they cannot forge others."""
+    print()
+    print_line(f"The {failure.kind} {failure.name!r} failed at {format_time(failure.at)}:")
+    for line in failure.text.split("\n"):
+        print_line(f"  {line}")

@@ -8,7 +8,11 @@ from typing import Annotated
 import typer
 
 from journal import EffectRecord
-from journal.cli import common
+from journal._codec.keys import decode_key
+from journal._codec.payloads import decode_json
+from journal._core.effects.reading import read_late_events
+from journal.admin import Admin, Duplicate
+from journal.cli import actions, common
 
 _HINTS = {
     "unfinished": "run recovery, call each effect again, or use `journal resolve` (exit status 1)",
@@ -28,6 +32,12 @@ def effects(
     uncertain: Annotated[
         bool, typer.Option("--uncertain", help="Show only effects with an uncertain outcome.")
     ] = False,
+    duplicates: Annotated[
+        bool, typer.Option("--duplicates", help="List the at-most-once effects that are known to have run twice.")
+    ] = False,
+    only_late: Annotated[
+        bool, typer.Option("--late", help="List the outcomes that arrived after another had been recorded.")
+    ] = False,
     prefix: Annotated[
         str | None,
         typer.Option("--prefix", metavar="KEY", help="Show only keys with this prefix (a JSON array for tuple keys)."),
@@ -38,10 +48,16 @@ def effects(
 ) -> None:
     """List effects and their phases, ordered by key.
 
-    With `--unfinished`, exits with 1 if there are any. For a health check, use `journal status`.
+    With `--unfinished` or `--duplicates`, exits with 1 if there are any. For a health check, use `journal status`.
+    Close a duplicate with `journal effects acknowledge`.
     """
-    if unfinished and uncertain:
-        common.fail("pass only one of --unfinished and --uncertain")
+    if unfinished + uncertain + duplicates + only_late > 1:
+        common.fail("pass only one of --unfinished, --uncertain, --duplicates and --late")
+    if duplicates or only_late:
+        if (prefix, after, limit) != (None, None, None):
+            common.fail("--duplicates and --late cannot be combined with --prefix, --after or --limit")
+        (_duplicates if duplicates else late)(path, as_json)
+        return
     if unfinished and (after is not None or limit is not None):
         common.fail("--unfinished cannot be combined with --after or --limit")
     with common.open_journal(path) as j:
@@ -70,6 +86,74 @@ def effects(
         common.warn(f"{count:,} {category}: {_HINTS[category]}")
     if unfinished and count:
         raise typer.Exit(common.EXIT_FOUND)
+
+
+def _duplicates(path: common.JournalPath, as_json: bool) -> None:
+    with common.open_journal(path) as j:
+        found = Admin(j).duplicates()
+    if as_json:
+        for duplicate in found:
+            common.print_json(duplicate)
+    else:
+        print_duplicates(found)
+    if found:
+        raise typer.Exit(common.EXIT_FOUND)
+
+
+def print_duplicates(found: list[Duplicate]) -> None:
+    """Print a table of known duplicates, with the result that arrived late and the one that was recorded."""
+    rows = [
+        (
+            common.format_key(each.effect.record.key),
+            common.format_time(each.at),
+            each.position,
+            common.format_json(each.proof),
+            common.format_json(each.effect.record.proof) or f"({each.effect.record.phase})",
+        )
+        for each in found
+    ]
+    common.print_rows(rows, ("key", "at", "position", "earlier result", "recorded result"))
+
+
+def acknowledge(
+    path: common.JournalPath,
+    key: Annotated[str, typer.Argument(metavar="KEY", help="A key from `journal effects --duplicates`.")],
+    *,
+    reason: actions.Reason,
+    position: Annotated[
+        int | None, typer.Option("--at", metavar="POSITION", help="Acknowledge only the duplicate at this position.")
+    ] = None,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Record that you have dealt with a known duplicate, for example by a refund.
+
+    Exits with 1 if the effect has none.
+    """
+    parsed = common.parse_key(key)
+    text = common.format_key(parsed)
+    with actions.open_admin(path, log) as admin:
+        if not admin.acknowledge(parsed, actor=actor, reason=reason, expected_position=position):
+            common.fail(f"{text} has no such duplicate; see `journal effects --duplicates`", common.EXIT_FOUND)
+    common.print_report(f"the duplicate of {text} was acknowledged", as_json, key=parsed)
+
+
+def late(path: common.JournalPath, as_json: common.AsJson = False) -> None:
+    """Run `journal effects --late`."""
+    with common.open_journal(path) as j:
+        events = {row.position: row.record for row in read_late_events(j._store)}  # noqa: SLF001 - no public method
+    rows = [
+        {
+            "position": position,
+            "at": event.at,
+            "key": decode_key(event.key),
+            "outcome": event.reason,
+            "proof": decode_json(event.proof or b"null"),
+        }
+        for position, event in sorted(events.items())
+    ]
+    common.print_table(rows, ("position", "at", "key", "outcome", "proof"), as_json)
 
 
 def _truncate(text: str) -> str:

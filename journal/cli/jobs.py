@@ -3,41 +3,71 @@
 from __future__ import annotations
 
 import shlex
-from typing import Annotated, Any, cast
+from typing import Annotated, Any, Literal, cast
 
 import typer
+from msgspec.structs import replace
 
 from journal import JobInfo
-from journal.admin import Admin
+from journal._text import parse_labels
+from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
+from journal.cli.progress import progress
 
 JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
 OptionalJobId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The job's ID.", show_default=False)]
 HandlerName = Annotated[str | None, typer.Option("--handler", metavar="NAME", help="Select only this handler's jobs.")]
 _Kind = Annotated[str, typer.Argument(metavar="KIND", help="`handler` or `effect`.")]
 _Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the handler or effect.")]
+_Status = Annotated[
+    str | None,
+    typer.Option("--status", metavar="STATUS", help="One of pending, running, waiting, parked, completed, cancelled."),
+]
+_Prefix = Annotated[str | None, typer.Option("--prefix", metavar="TEXT", help="Select IDs that start with this text.")]
+_Labels = Annotated[
+    list[str] | None, typer.Option("--label", metavar="NAME=VALUE", help="Select jobs with this label. Repeatable.")
+]
+_Error = Annotated[
+    str | None, typer.Option("--error", metavar="TEXT", help="Select unfinished jobs whose error has this text.")
+]
+_Group = Annotated[str | None, typer.Option("--group", metavar="GROUP", help="Select a group from `journal status`.")]
+_Parent = Annotated[str | None, typer.Option("--parent", metavar="HANDLER/ID", help="Select this job's children.")]
+_Every = Annotated[bool, typer.Option("--all", help="Change all jobs that match the filters, instead of one.")]
+_DryRun = Annotated[bool, typer.Option("--dry-run", help="With `--all`: count the jobs and change nothing.")]
+_Position = Annotated[
+    int | None,
+    typer.Option(
+        "--at",
+        metavar="POSITION",
+        help="Leave jobs alone that changed after `journal show` or `--dry-run` printed this.",
+    ),
+]
 
 
 def jobs(
     path: common.JournalPath,
     *,
     handler: HandlerName = None,
-    status: Annotated[
-        str | None,
-        typer.Option(
-            "--status", metavar="STATUS", help="One of pending, running, waiting, parked, completed, cancelled."
-        ),
-    ] = None,
+    status: _Status = None,
     job_id: Annotated[str | None, typer.Option("--id", metavar="ID", help="Show only jobs with this ID.")] = None,
+    prefix: _Prefix = None,
+    labels: _Labels = None,
+    error: _Error = None,
+    group: _Group = None,
+    parent: _Parent = None,
     after: Annotated[str | None, typer.Option("--after", metavar="PAGE", help="Continue an earlier listing.")] = None,
     limit: Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Print at most N jobs.")] = 50,
     as_json: common.AsJson = False,
 ) -> None:
-    """List jobs, most recently submitted first."""
+    """List or search jobs, most recently submitted first."""
     with common.open_journal(path) as j:
-        page = Admin(j).jobs(
-            handler=handler, status=status, id=job_id and common.parse_name(job_id), after=after, limit=limit
+        admin = Admin(j)
+        filters = _filters(
+            admin, labels, parent, handler=handler, status=status, prefix=prefix, error=error, group=group
         )
+        if job_id is not None:
+            filters["id"] = common.parse_name(job_id)
+        page = admin.jobs(**filters, after=after, limit=limit)
     if as_json:
         for job in page.jobs:
             common.print_json(job)
@@ -47,6 +77,19 @@ def jobs(
         common.warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
 
 
+def _filters(admin: Admin, labels: list[str] | None, parent: str | None, **plain: str | None) -> JobFilter:
+    filters = cast("JobFilter", plain)
+    if labels:
+        filters["labels"] = parse_labels(labels)
+    if parent is not None:  # Both parts may contain a slash.
+        names = [each.name for each in admin.status().handlers if parent.startswith(f"{each.name}/")]
+        if not names:
+            common.fail(f"--parent {parent} does not start with the name of a handler; write it as HANDLER/ID")
+        handler = max(names, key=len)
+        filters["parent"] = (handler, parent[len(handler) + 1 :])
+    return filters
+
+
 def print_jobs(found: list[JobInfo]) -> None:
     """Print a table of jobs."""
     rows = [
@@ -54,7 +97,7 @@ def print_jobs(found: list[JobInfo]) -> None:
             common.format_key(job.id),
             job.handler,
             job.status,
-            job.reason,
+            job.reason or (job.worker and f"on {job.worker}"),
             common.format_time(job.updated_at),
             job.position,
             job.error,
@@ -68,66 +111,147 @@ def retry(
     path: common.JournalPath,
     job_id: OptionalJobId = None,
     *,
-    every: Annotated[bool, typer.Option("--all", help="Retry all parked jobs.")] = False,
+    reason: actions.OptionalReason = None,
     accept_changes: Annotated[
         bool, typer.Option("--accept-changes", help="Let a diverged job go on without its recorded effects.")
     ] = False,
-    reason: actions.Reason,
+    every: _Every = False,
+    dry_run: _DryRun = False,
     handler: HandlerName = None,
-    position: actions.Position = None,
+    prefix: _Prefix = None,
+    labels: _Labels = None,
+    error: _Error = None,
+    group: _Group = None,
+    parent: _Parent = None,
+    position: _Position = None,
     actor: actions.Actor = "",
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Resume a parked job, and reset the attempts counted against its retry limits.
+    """Resume one parked job or many, with fresh retry limits.
 
-    An uncertain effect is not repeated; use `journal resolve`. Exits with 1 if the job is not parked.
+    An uncertain effect is not repeated; use `journal resolve`. With `--all`, this asks for confirmation on a terminal.
+    Exits with 1 if the job is not parked, or if some jobs were skipped because they changed.
     """
-    if every == (job_id is not None) or (every and position is not None):
-        common.fail("pass either an ID, or --all without --at")
-    with actions.open_admin(path, log) as admin:
+    _check_target(job_id, every, dry_run, prefix, labels, error, group, parent)
+    with actions.open_admin(path, log, readonly=dry_run) as admin:
         if job_id is None:
-            found = admin.jobs(handler=handler, status="parked", limit=admin.status().parked + 1).jobs[::-1]
-        else:
-            found = [_find(admin, job_id, handler)]
-        for job in found:
-            applied = admin.retry(
-                job.handler,
-                job.id,
-                actor=actor,
-                reason=reason,
-                accept_changes=accept_changes,
-                expected_position=position,
-            )
-            _report(admin, job, None if applied or every else "only a parked job can be retried", as_json)
-            if applied and job.reason == "uncertain":
-                common.warn(
-                    f"job {common.format_key(job.id)} has an uncertain effect, which is not repeated; use `journal resolve`"
-                )
+            filters = _filters(admin, labels, parent, handler=handler, prefix=prefix, error=error, group=group)
+            preview = _preview(admin, "retry", filters, position)
+            if dry_run:
+                _print_preview(preview, as_json)
+            else:
+                _apply(admin, preview, actor, reason, as_json, accept_changes=accept_changes)
+            return
+        job = _find(admin, job_id, handler)
+        applied = admin.retry(
+            job.handler,
+            job.id,
+            actor=actor,
+            reason=actions.require_reason(reason),
+            accept_changes=accept_changes,
+            expected_position=position,
+        )
+        _report(admin, job, None if applied else "only a parked job can be retried", as_json)
+    if job.reason == "uncertain":
+        common.warn(
+            f"job {common.format_key(job.id)} has an uncertain effect, which is not repeated; use `journal resolve`"
+        )
 
 
 def cancel(
     path: common.JournalPath,
-    job_id: JobId,
+    job_id: OptionalJobId = None,
     *,
+    reason: actions.OptionalReason = None,
     children: Annotated[bool, typer.Option("--children", help="Also cancel the job's descendants.")] = False,
-    reason: actions.Reason,
+    every: _Every = False,
+    dry_run: _DryRun = False,
     handler: HandlerName = None,
-    position: actions.Position = None,
+    status: _Status = None,
+    prefix: _Prefix = None,
+    labels: _Labels = None,
+    error: _Error = None,
+    group: _Group = None,
+    parent: _Parent = None,
+    position: _Position = None,
     actor: actions.Actor = "",
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Cancel a job, so that it starts no further effect.
+    """Cancel one job or many, so that they start no further effect.
 
-    Exits with 1 if the job has already finished.
+    With `--all`, this asks for confirmation on a terminal. Exits with 1 if the job has already finished, or if some jobs
+    were skipped because they changed.
     """
-    with actions.open_admin(path, log) as admin:
+    _check_target(job_id, every, dry_run, status, prefix, labels, error, group, parent)
+    if every and children:
+        common.fail("--children cannot be combined with --all; pass an ID")
+    with actions.open_admin(path, log, readonly=dry_run) as admin:
+        if job_id is None:
+            filters = _filters(
+                admin, labels, parent, handler=handler, status=status, prefix=prefix, error=error, group=group
+            )
+            preview = _preview(admin, "cancel", filters, position)
+            if dry_run:
+                _print_preview(preview, as_json)
+            else:
+                _apply(admin, preview, actor, reason, as_json)
+            return
         job = _find(admin, job_id, handler)
+        reason = actions.require_reason(reason)
         applied = admin.cancel(
             job.handler, job.id, actor=actor, reason=reason, children=children, expected_position=position
         )
         _report(admin, job, None if applied else "the job had already finished", as_json)
+
+
+def _check_target(job_id: str | None, every: bool, *bulk_options: object) -> None:
+    if every == (job_id is not None):
+        common.fail("one job or all must be selected; pass either an ID or --all")
+    if not every and any(bulk_options):
+        common.fail("--dry-run and all filters except --handler need --all; pass that instead of an ID")
+
+
+def _preview(admin: Admin, action: Literal["retry", "cancel"], filters: JobFilter, position: int | None) -> Preview:
+    with progress("searching"):
+        preview = admin.preview(action, **filters)
+    if preview.uncertain:
+        common.warn(
+            f"left out {common.format_count(preview.uncertain, 'job')} with an uncertain effect; use `journal resolve`"
+        )
+    return preview if position is None else replace(preview, position=min(position, preview.position))
+
+
+def _print_preview(preview: Preview, as_json: bool) -> None:
+    if as_json:
+        common.print_json(preview)
+        return
+    if preview.jobs:
+        print_jobs(preview.jobs)
+    if more := preview.count - len(preview.jobs):
+        common.print_line(f"and {more:,} more")
+    count = common.format_count(preview.count, "job")
+    common.print_line(
+        f"would {preview.action} {count}; add --at {preview.position} to skip any that change from now on"
+    )
+
+
+def _apply(
+    admin: Admin, preview: Preview, actor: str, reason: str | None, as_json: bool, *, accept_changes: bool = False
+) -> None:
+    reason = actions.require_reason(reason)
+    if preview.count:
+        actions.confirm(f"{preview.action.capitalize()} {common.format_count(preview.count, 'job')}?")
+    with progress(preview.action, preview.count, hidden=as_json) as on_progress:
+        applied = admin.apply(preview, actor=actor, reason=reason, accept_changes=accept_changes, progress=on_progress)
+    verb = "retried" if preview.action == "retry" else "cancelled"
+    common.print_report(f"{verb} {common.format_count(applied.changed, 'job')}", as_json, **vars(applied))
+    if applied.skipped:
+        skipped = common.format_count(applied.skipped, "job")
+        common.fail(
+            f"skipped {skipped} that changed after the preview; check them, and repeat the command", common.EXIT_FOUND
+        )
 
 
 def deliver(
@@ -204,10 +328,8 @@ def resume(
 
 
 def _report_pause(kind: str, name: str, state: str, changed: bool, as_json: bool) -> None:
-    if as_json:
-        common.print_json({"kind": kind, "name": name, "state": state, "changed": changed})
-    else:
-        common.print_line(f"{kind} {name!r} is {'now' if changed else 'already'} {state}")
+    text = f"{kind} {name!r} is {'now' if changed else 'already'} {state}"
+    common.print_report(text, as_json, kind=kind, name=name, state=state, changed=changed)
 
 
 def retire(

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
 import journal
 from journal.admin import Admin, EffectDetail
 from journal.cli import actions, common
+from journal.cli.progress import progress
 from journal.cli.status import print_effects
 
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
+
+_REFUSALS: Final = (journal.EffectConflictError, journal.EffectInFlightError)
+_DUPLICATE_WARNING: Final = (
+    "an effect that is recorded as not performed runs again; "
+    "if it did happen, or its request is still on its way, it then happens twice"
+)
 
 
 def resolve(
@@ -35,7 +44,11 @@ def resolve(
     uncertain: Annotated[bool, typer.Option("--uncertain", help="The outcome cannot be determined.")] = False,
     not_performed: Annotated[
         str | None,
-        typer.Option("--not-performed", metavar="WHY", help="The effect did not happen and may run again."),
+        typer.Option(
+            "--not-performed",
+            metavar="WHY",
+            help="The effect did not happen and may run again. If that is wrong, it happens twice.",
+        ),
     ] = None,
     resend: Annotated[
         bool, typer.Option("--resend", help="With `--not-performed`: make a worker send it from its stored arguments.")
@@ -53,7 +66,7 @@ def resolve(
 
     Pass a key or `--all` with an outcome and `--reason`; this asks for confirmation on a terminal. Without these
     arguments, the command asks about each effect that is uncertain, or stalled (unfinished, with no worker to continue
-    it). Exits with 1 if some effects were skipped because they changed or succeeded.
+    it). Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
     has_target = every or key is not None
@@ -68,12 +81,14 @@ def resolve(
         outcome = _parse_outcome(accepted, uncertain=uncertain, not_performed=not_performed)
         if not (reason or dry_run):
             common.fail("missing option '--reason'; state how you determined the outcome")
-    with actions.open_admin(path, log, readonly=dry_run) as admin:
+    with actions.open_admin(path, log, readonly=dry_run) as admin, _storable():
         if key is None:
-            effects = admin.attention(name=name, prefix=common.parse_prefix(admin.journal, prefix), limit=None)
+            selected = admin.attention(name=name, prefix=common.parse_prefix(admin.journal, prefix), limit=None)
+            effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
         else:
-            effects = [_find(admin, common.parse_key(key), position)]
-        _check(effects, resend=resend)
+            effects = selected = [_find(admin, common.parse_key(key), outcome, resend, position)]
+        if not selected:
+            common.warn("no uncertain or stalled effect matches")
         if dry_run:
             if as_json:
                 list(map(common.print_json, effects))
@@ -81,19 +96,16 @@ def resolve(
                 print_effects(effects)
             return
         if outcome is not None and effects:
-            first = effects[0].record
-            subject = (
-                f"For each of {len(effects):,} effects: record"
-                if every
-                else f"{common.format_key(first.key)} is in phase {first.phase}. Record"
-            )
-            actions.confirm(f"{subject} that {_describe(outcome)}?")
-        has_skipped = False
-        for effect in effects:
-            if answer := _ask(effect, reason) if outcome is None else (outcome, reason or "", resend):
+            _confirm(effects, outcome)
+        has_skipped = len(effects) < len(selected)
+        with progress("resolving", len(effects), hidden=as_json or outcome is None) as on_progress:
+            for done, effect in enumerate(effects):
+                on_progress(done)
+                answer = _ask(admin, effect, reason) if outcome is None else (outcome, reason or "", resend)
                 try:
-                    _record(admin, effect, answer, actor, as_json)
-                except (journal.EffectConflictError, journal.EffectInFlightError) as error:
+                    if answer:
+                        _record(admin, effect, answer, actor, as_json)
+                except _REFUSALS as error:
                     if key is not None:
                         raise
                     has_skipped = True
@@ -102,8 +114,8 @@ def resolve(
         raise typer.Exit(common.EXIT_FOUND)
 
 
-def _find(admin: Admin, key: journal.Key, position: int | None) -> EffectDetail:
-    """Read an effect. `Admin.resolve` repeats these checks; making them here avoids a pointless confirmation."""
+def _find(admin: Admin, key: journal.Key, outcome: Outcome | None, resend: bool, position: int | None) -> EffectDetail:
+    """Read an effect, and exit if the outcome would be refused."""
     effect = admin.effect(key)
     if effect is None:
         if held := [each.record.key for each in admin.attention(limit=None) if each.op_id == key]:
@@ -111,30 +123,37 @@ def _find(admin: Admin, key: journal.Key, position: int | None) -> EffectDetail:
                 f"{common.format_key(key)} is an ID; pass the key of its effect: {' or '.join(map(common.format_key, held))}"
             )
         common.fail(common.unknown_key_message(key))
-    if position not in (None, effect.record.position):
-        common.fail(
-            f"{common.format_key(key)} is at position {effect.record.position}, expected {position}; "
-            "check its history with `journal show`"
-        )
-    if effect.record.phase == "accepted":
-        common.fail(
-            f"{common.format_key(key)} is already accepted: it happened, and its result is final; see `journal show`"
-        )
+    if outcome is not None:
+        expected = effect.record.position if position is None else position
+        admin.check_resolve(key, outcome, resend=resend, expected_position=expected)
     return effect
 
 
-def _check(effects: list[EffectDetail], *, resend: bool) -> None:
-    if not effects:
-        common.warn("no uncertain or stalled effect matches")
-    for effect in effects:
-        key = common.format_key(effect.record.key)
-        if resend and not effect.can_resend:
-            common.fail(f"cannot resend {key}, because its arguments are not all stored; resolve it without --resend")
-        if effect.record.phase == "intent" and effect.record.reason is None:
-            common.warn(f"{key} may still be running; if it is, marking it as not performed can duplicate it")
+def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> Exception | None:
+    try:
+        admin.check_resolve(effect.record.key, outcome, resend=resend, expected_position=effect.record.position)
+    except _REFUSALS as error:
+        return error
+    return None
 
 
-def _ask(effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] | None:
+def _is_allowed(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool) -> bool:
+    if refusal := _refusal(admin, effect, outcome, resend):
+        common.warn(f"skipped {refusal}")
+    return refusal is None
+
+
+def _confirm(effects: list[EffectDetail], outcome: Outcome) -> None:
+    first = effects[0].record
+    if isinstance(outcome, journal.NotPerformed):
+        common.warn(_DUPLICATE_WARNING)
+    subject = f"For each of {len(effects):,} effects: record"
+    if len(effects) == 1:
+        subject = f"{common.format_key(first.key)} is in phase {first.phase}. Record"
+    actions.confirm(f"{subject} that {_describe(outcome)}?")
+
+
+def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] | None:
     """Return the operator's outcome, reason and whether to resend, or `None` to skip the effect."""
     prompt = partial(typer.prompt, err=True)
     common.warn(
@@ -143,9 +162,12 @@ def _ask(effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] 
     for label, value in (("id", effect.op_id), ("operation", effect.operation), ("arguments", effect.arguments)):
         if value is not None:
             common.warn(f"  {label}: {common.format_json(value)}")
+    refusal = _refusal(admin, effect, journal.NotPerformed(""))
+    common.warn(f"  {refusal or _DUPLICATE_WARNING}")
+    choices = ["yes", "unknown", "skip"] if refusal else ["yes", "no", "unknown", "skip"]
     answer = None
-    while answer not in ("yes", "no", "unknown", "skip"):
-        answer = prompt("Did it happen? (yes, no, unknown, skip)", default="skip")
+    while answer not in choices:
+        answer = prompt(f"Did it happen? ({', '.join(choices)})", default="skip")
     if answer == "skip":
         return None
     why: str = reason or prompt("How did you determine that?")
@@ -161,11 +183,9 @@ def _ask(effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] 
         )
     if answer == "unknown":
         return journal.Uncertain(), why, False
-    return (
-        journal.NotPerformed(why),
-        why,
-        effect.can_resend and (_holds_job(effect) or typer.confirm("Resend it?", err=True)),
-    )
+    outcome = journal.NotPerformed(why)
+    may_resend = _refusal(admin, effect, outcome, resend=True) is None
+    return outcome, why, may_resend and (_holds_job(effect) or typer.confirm("Resend it?", err=True))
 
 
 def _holds_job(effect: EffectDetail) -> bool:
@@ -174,12 +194,7 @@ def _holds_job(effect: EffectDetail) -> bool:
 
 def _record(admin: Admin, effect: EffectDetail, answer: tuple[Outcome, str, bool], actor: str, as_json: bool) -> None:
     (outcome, reason, resend), key = answer, effect.record.key
-    try:
-        admin.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=effect.record.position)
-    except TypeError as error:
-        common.fail(
-            f"cannot store the --accepted value: {error}"
-        )  # Some values, such as NaN, parse but cannot be stored.
+    admin.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=effect.record.position)
     settled = admin.journal.record(key) or effect.record
     if as_json:
         common.print_json(settled)
@@ -195,6 +210,15 @@ def _record(admin: Admin, effect: EffectDetail, answer: tuple[Outcome, str, bool
             else:
                 advice = "If recovery has passed its operation, run recover(0, ...) before compacting it."
             common.warn(f"the next call with this key runs the effect. {advice}")
+
+
+@contextlib.contextmanager
+def _storable() -> Iterator[None]:
+    """Report a result, such as NaN, that parses but cannot be stored."""
+    try:
+        yield
+    except TypeError as error:
+        common.fail(f"cannot store the --accepted value: {error}")
 
 
 def _describe(outcome: Outcome) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import msgspec
@@ -11,7 +12,7 @@ import typer
 from rich.console import Console
 
 from journal import EffectEvent, EffectPrunedError, LogEntry
-from journal.admin import Admin
+from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
 from journal.cli.jobs import HandlerName, print_jobs
 
@@ -37,7 +38,7 @@ _HINTS = {
 def show(
     path: common.JournalPath, key: KeyArgument, handler: HandlerName = None, as_json: common.AsJson = False
 ) -> None:
-    """Show the history of a job, an operation or an effect.
+    """Show the history of a job, an operation or an effect, with its tracebacks.
 
     If an ID is also an effect key, pass `--handler` to see the job. Exits with 1 if the key is unknown or the effect was pruned.
     """
@@ -60,15 +61,20 @@ def show(
         if isinstance(effect_key, str) and (handler or not events) and _show_id(admin, effect_key, handler, as_json):
             return
         detail = admin.effect(effect_key) if record else None
-    context = {name: value for name in ("op_id", "operation", "arguments") if (value := getattr(detail, name, None))}
+        tracebacks = admin.tracebacks(effect_key)
+    names = ("op_id", "operation", "arguments", "worker")
+    context = {name: value for name in names if (value := getattr(detail, name, None))}
     if as_json:
-        common.print_json({"record": record, "history": events, **context})
+        common.print_json(
+            {"record": record, "history": events, **context, **({"tracebacks": tracebacks} if tracebacks else {})}
+        )
     if not events:
         common.fail(missing, common.EXIT_FOUND)
     if not as_json:
         _print_history(events, Console())
         for name, value in context.items():
             common.print_line(f"{name} {common.format_json(value)}")
+        _print_tracebacks(tracebacks)
         if record is not None and record.phase in _HINTS and sys.stderr.isatty():
             command = shlex.join(
                 ["journal", "resolve", str(path), common.format_key(effect_key), "--at", str(record.position)]
@@ -85,8 +91,11 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
             common.print_json(detail)
         else:
             print_jobs([detail.job])
+            for line in _describe_job(detail):
+                common.print_line(line)
             print("\nIts content was erased.\n" if detail.is_erased else "")
             _print_timeline(detail.timeline)
+            _print_tracebacks(detail.tracebacks)
     timeline = [] if jobs or handler else admin.timeline(op_id)
     if timeline:
         if as_json:
@@ -94,6 +103,29 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
         else:
             _print_timeline(timeline)
     return bool(jobs or timeline)
+
+
+def _describe_job(detail: JobDetail) -> Iterator[str]:
+    job = detail.job
+    if job.labels:
+        yield f"labels: {', '.join(f'{name}={value}' for name, value in job.labels.items())}"
+    if job.parent:
+        yield f"parent: {'/'.join(job.parent)}"
+    if detail.children:
+        yield f"children: {', '.join(f'{count:,} {status}' for status, count in detail.children.items())}"
+    awaited = [f"job {each.handler}/{each.id}" for each in detail.awaited_jobs]
+    awaited += [f"event {name}" for name in detail.awaited_events]
+    if awaited:
+        yield f"waits for: {', '.join(awaited)}"
+    for title, call in (("recorded call", detail.missing_call), ("new call", detail.new_call)):
+        if call is not None:
+            yield f"{title}: {call.kind} {common.format_key(call.key)} {common.format_json(call.arguments)}".rstrip()
+
+
+def _print_tracebacks(tracebacks: list[Traceback]) -> None:
+    """Print the latest of each set of equal tracebacks."""
+    for failure in sorted({each.text: each for each in tracebacks}.values(), key=lambda each: each.at):
+        common.print_traceback(failure)
 
 
 def _print_timeline(entries: list[LogEntry]) -> None:

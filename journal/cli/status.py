@@ -2,81 +2,156 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Any, Final
 
 import typer
 
-from journal.admin import Admin, EffectDetail, Status
+from journal._text import format_bounds
+from journal.admin import Admin, EffectDetail, FailureGroup, LimitStatus, Status, WorkerInfo
 from journal.cli import common
-from journal.cli.jobs import print_jobs
+from journal.cli.backup import describe_restore
+from journal.cli.effects import print_duplicates
+from journal.cli.schedules import print_schedules
 
 _LISTED_MAX: Final = 10
-"""The most jobs or effects to list, so that the output fits on one screen."""
+"""The most rows in each list, so that the output stays short."""
+_ERROR_CHARS_MAX: Final = 160
 
 
-def status(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """Show the backlog, the workers and what needs attention.
+def status(
+    path: common.JournalPath,
+    *,
+    full: Annotated[
+        bool, typer.Option("--full", help="Do not shorten lists. Add all limits and schedules, and each worker's jobs.")
+    ] = False,
+    as_json: common.AsJson = False,
+) -> None:
+    """Show what is wrong, the backlog and the workers.
 
-    Exits with 1 if a job is parked, an effect is uncertain or stalled (no worker will continue it), an outbox entry is
-    refused, or a restore is unconfirmed.
+    Parked and retrying jobs are grouped by their error. Exits with 1 if a job is parked, an effect is uncertain, stalled
+    (no worker will continue it) or a known duplicate, an outbox entry is refused, a restore is unconfirmed, or the disk
+    is full.
     """
     with common.open_journal(path) as j:
         admin = Admin(j)
         current = admin.status()
         if as_json:
-            common.print_json(current)
+            common.print_json(vars(current) | {"failures": admin.failures()})
         else:
-            _print_status(admin, current)
+            _print_status(admin, current, None if full else _LISTED_MAX)
     if current.needs_operator:
         raise typer.Exit(common.EXIT_FOUND)
 
 
-def _print_status(admin: Admin, current: Status) -> None:
+def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
     common.print_line(
         "An operator is needed." if current.needs_operator else "Nothing is waiting for an operator's decision."
     )
-    for each in current.handlers:
-        if each.backlog_seconds and not any(each.name in worker.handlers for worker in current.workers):
-            common.print_line(
-                f"Handler {each.name!r} has due jobs but no worker. Start `journal worker` or call recover()."
-            )
+    for line in _notices(current, limit):
+        common.print_line(line)
+    if groups := admin.failures():
+        print("\nParked and retrying jobs (see `journal show EXAMPLE`, and `journal retry --all --group GROUP`)")
+        columns = ("group", "jobs", "handler", "status", "reason", "effect", "example", "error")
+        _print_list([_group_row(group) for group in groups], columns, limit)
+    if count := current.uncertain + current.stalled:
+        print(f"\nEffects: {current.uncertain:,} uncertain, {current.stalled:,} stalled (see `journal resolve`)")
+        print_effects(admin.attention(limit=limit))
+        _print_omitted(count, limit)
+    if current.duplicates:
+        print(f"\nKnown duplicates: {current.duplicates:,} (see `journal effects acknowledge`)")
+        print_duplicates(admin.duplicates()[:limit])
+        _print_omitted(current.duplicates, limit)
+    if limits := [each for each in current.limits if each.is_saturated or limit is None]:
+        print()
+        columns_of_limits = ("limit", "bounds", "running", "waiting", "state")
+        _print_list([_limit_row(each) for each in limits], columns_of_limits, limit)
+    if schedules := [each for each in current.schedules if each.is_late or limit is None]:
+        print()
+        print_schedules(admin, schedules[:limit])
+        _print_omitted(len(schedules), limit)
+    _print_handlers(current, limit)
+    _print_workers(current.workers, limit)
+
+
+def _notices(current: Status, limit: int | None) -> Iterator[str]:
+    if current.is_full:
+        yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."
+    if current.restore:
+        yield from describe_restore(current.restore)
+        yield "Confirm it with `journal confirm-restored`."
+    served = {name for worker in current.workers for name in worker.handlers}
+    served |= {pause.name for pause in current.pauses if pause.kind == "handler"}
+    for each in [each for each in current.handlers if each.backlog_seconds and each.name not in served][:limit]:
+        yield f"Handler {each.name!r} has due jobs but no worker. Start `journal worker` or call recover()."
     if current.outbox and not current.workers:
-        common.print_line("The outbox has entries but no worker. Start `journal worker` or call recover().")
-    if current.restore_unconfirmed:
-        common.print_line("The journal was restored, and starts no new effect until the restore is confirmed.")
+        yield "The outbox has entries but no worker. Start `journal worker` or call recover()."
     for pause in current.pauses:
         since = common.format_time(pause.at)
-        common.print_line(f"The {pause.kind} {pause.name!r} was paused by {pause.actor} at {since}: {pause.reason}")
+        yield f"The {pause.kind} {pause.name!r} was paused by {pause.actor} at {since}: {pause.reason}"
     if current.overdue:
-        common.print_line(f"Overdue jobs: {current.overdue:,} (past a run_timeout or cancelled, and still in a call)")
-    if current.duplicates:
-        common.print_line(f"Known duplicates: {current.duplicates:,} (see `journal late`)")
+        yield f"Overdue jobs: {current.overdue:,} (past a run_timeout or cancelled, and still in a call)"
+    if call := current.oldest_call:
+        age = common.format_duration(current.at - call.started_at)
+        yield f"The oldest running call is {common.format_key(call.key)}, for {age} on {call.worker}."
     if current.outbox or current.refused:
-        age = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
-        common.print_line(f"Outbox entries: {current.outbox:,} waiting{age}, {current.refused:,} refused")
-    if current.handlers:
+        waited = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
+        yield f"Outbox entries: {current.outbox:,} waiting{waited}, {current.refused:,} refused"
+
+
+def _group_row(group: FailureGroup) -> tuple[object, ...]:
+    error = group.error if len(group.error) <= _ERROR_CHARS_MAX else f"{group.error[:_ERROR_CHARS_MAX]}…"
+    example = common.format_key(group.example)
+    return group.id, f"{group.count:,}", group.handler, group.status, group.reason, group.effect, example, error
+
+
+def _limit_row(limit: LimitStatus) -> tuple[object, ...]:
+    state = "saturated" if limit.is_saturated else ""
+    if limit.held_until:
+        state = f"held until {common.format_time(limit.held_until)}"
+    return limit.name, format_bounds(limit.concurrency, limit.rate), limit.running, limit.waiting, state
+
+
+def _print_handlers(current: Status, limit: int | None) -> None:
+    busiest = sorted(current.handlers, key=lambda each: -(each.pending + each.running + each.parked))
+    rows = [
+        (
+            each.name,
+            each.pending,
+            common.format_duration(int(each.backlog_seconds * 1e9)) if each.backlog_seconds else "-",
+            each.running,
+            each.waiting,
+            each.parked,
+            sum(each.name in worker.handlers for worker in current.workers),
+        )
+        for each in busiest
+    ]
+    if rows:
         print()
-        rows = [
-            (
-                each.name,
-                each.pending,
-                common.format_duration(int(each.backlog_seconds * 1e9)) if each.backlog_seconds else "-",
-                each.running,
-                each.waiting,
-                each.parked,
-                sum(each.name in worker.handlers for worker in current.workers),
-            )
-            for each in current.handlers
-        ]
-        common.print_rows(rows, ("handler", "backlog", "oldest", "running", "waiting", "parked", "workers"))
-    for worker in current.workers:
-        common.print_line(f"worker {worker.pid} on {worker.host} has run since {common.format_time(worker.started_at)}")
-    if current.parked:
-        print(f"\nParked jobs: {current.parked:,} (see `journal show`, `retry` and `cancel`)")
-        print_jobs(admin.jobs(status="parked", limit=_LISTED_MAX).jobs)
-    if current.uncertain or current.stalled:
-        print(f"\nEffects: {current.uncertain:,} uncertain, {current.stalled:,} stalled (see `journal resolve`)")
-        print_effects(admin.attention(limit=_LISTED_MAX))
+        _print_list(rows, ("handler", "backlog", "oldest", "running", "waiting", "parked", "workers"), limit)
+
+
+def _print_workers(workers: list[WorkerInfo], limit: int | None) -> None:
+    rows = []
+    for worker in workers:
+        slots = f"{len(worker.jobs)} of {worker.concurrency}"
+        jobs = " ".join(f"{job.handler}/{job.id}" for job in (worker.overdue + worker.jobs)[: limit and 3])
+        rows.append(
+            (f"{worker.host}:{worker.pid}", common.format_time(worker.started_at), slots, len(worker.overdue), jobs)
+        )
+    if rows:
+        print()
+        _print_list(rows, ("worker", "started", "slots", "overdue", "jobs"), limit)
+
+
+def _print_list(rows: Sequence[Sequence[Any]], columns: Sequence[str], limit: int | None) -> None:
+    common.print_rows(rows[:limit], columns)
+    _print_omitted(len(rows), limit)
+
+
+def _print_omitted(count: int, limit: int | None) -> None:
+    if limit is not None and count > limit:
+        common.print_line(f"and {count - limit:,} more; pass --full to see all")
 
 
 def print_effects(effects: list[EffectDetail]) -> None:

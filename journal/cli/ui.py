@@ -20,7 +20,9 @@ from journal.ui import LOOPBACK_HOSTS, create_app
 def ui(
     path: common.JournalPath,
     *,
-    allow_writes: Annotated[bool, typer.Option("--allow-writes", help="Allow resolve, retry and cancel.")] = False,
+    allow_writes: Annotated[
+        bool, typer.Option("--allow-writes", help="Allow changes, such as retrying a job.")
+    ] = False,
     host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="The address to listen on.")] = "127.0.0.1",
     port: Annotated[
         int, typer.Option("--port", metavar="N", min=0, max=65535, help="The port, or 0 for any free port.")

@@ -36,7 +36,7 @@ def worker(
 
     A second signal exits without waiting for running effects.
     """
-    app = _import_app(target)
+    app = import_app(target)
     received: list[int] = []
 
     def stop(number: int, _: object) -> None:
@@ -68,7 +68,7 @@ def check(target: _Target, as_json: AsJson = False) -> None:
     No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, or if
     the journal has a handler that the code lacks.
     """
-    app = _import_app(target)
+    app = import_app(target)
     with handle_errors(), progress("replaying jobs", hidden=as_json) as on_progress:
         try:
             findings = list(app.check(progress=lambda done, _: on_progress(done)))
@@ -85,7 +85,8 @@ def check(target: _Target, as_json: AsJson = False) -> None:
         print_line("no problems found")
 
 
-def _import_app(target: str) -> App:
+def import_app(target: str) -> App:
+    """Import the `App` that `MODULE:APP` names."""
     module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in [*module.split("."), attribute]):
         fail(f"{target!r} is not of the form MODULE:APP; for `app` in shop/tasks.py, pass shop.tasks:app")

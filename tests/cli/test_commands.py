@@ -281,7 +281,7 @@ def test_resolve_requires_the_current_position(path: Path) -> None:
 @pytest.mark.parametrize(
     "arguments, message",
     [
-        (["effects", "PATH", "--unfinished", "--uncertain"], "one of --unfinished and --uncertain"),
+        (["effects", "PATH", "--unfinished", "--uncertain"], "one of --unfinished, --uncertain"),
         (["effects", "PATH", "--limit", "0"], "--limit"),
         (["log", "PATH", "--after", "99"], "99"),
         (["show", "PATH", "[true]"], "bool"),

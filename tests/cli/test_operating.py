@@ -40,7 +40,7 @@ def test_uncertain_mails_are_found_and_resent_in_bulk(mailer: Mailer, command: C
     assert len(command(f"{resend} --dry-run").stdout.splitlines()) == 2
     mailer.recover()
     assert len(mailer.attempts) == 3
-    command(resend)
+    assert "happens twice" in command(resend).stderr
     mailer.recover()
     assert sorted(mailer.attempts[3:]) == ["bob", "eve"]
 
@@ -90,7 +90,7 @@ def test_invalid_command_changes_nothing(mailer: Mailer, command: Command) -> No
         "retire fulfill": "copy, fulfil",
         "erase a --stream orders": "exactly one",
         "resolve --uncertain": "--all",
-        "resolve --all --not-performed lost --resend": "cannot resend",
+        """resolve '["secret","bob"]' --not-performed lost --resend""": "not all stored",
     }.items():
         assert message in command(f"{line} --reason checked", 2).stderr
     assert mailer.content() == before
@@ -128,6 +128,18 @@ def test_bulk_resend_skips_an_effect_whose_result_was_rejected(mailer: Mailer, c
     mailer.recover()
     assert mailer.attempts == ["eve", "bob", "eve"]
     assert "resolve it as accepted" in result.stderr
+
+
+def test_resolve_never_offers_what_would_be_refused(mailer: Mailer, command: Command) -> None:
+    mailer.run("a", "mail:eve", "secret:eve", failure=TimeoutError)
+    mailer.text = "x" * 70_000
+    mailer.run("b", "letter:bob")
+
+    preview = command("resolve --all --not-performed lost --resend --dry-run --json")
+    assert [json.loads(line)["name"] for line in preview.stdout.splitlines()] == ["mail"]
+    assert "not all stored" in preview.stderr
+    asked = command("resolve --reason checked", answers="no\nskip\nskip\nno\n").stderr
+    assert (asked.count("(yes, unknown, skip)"), asked.count("happens twice"), "Resend it?" in asked) == (2, 2, False)
 
 
 def test_connection_string_is_rejected_without_its_password(path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from journal.cli.app import app
+from journal.cli.app import ALIASES, app
 
 COMMANDS: dict[str, Any] = typer.main.get_command(app).commands  # type: ignore[attr-defined]  # it is a group
 FUNCTIONS = {command.name: command.callback for command in app.registered_commands if command.callback}
@@ -26,6 +26,7 @@ def invalid_arguments() -> Iterator[tuple[list[str], str]]:
         arguments = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
         options = [parameter for parameter in command.params if parameter.param_type_name == "option"]
         positional = ["x"] * len(arguments)
+        needed = ["x"] * sum(argument.required for argument in arguments)
         required = [f"{option.opts[0]}=1" for option in options if option.required]
         yield [name, "--unknown"], "--unknown"
         yield [name, "--json=x"], "--json"
@@ -48,7 +49,7 @@ def invalid_arguments() -> Iterator[tuple[list[str], str]]:
             wrong += [] if info.min is None else [str(info.min - 1)]
             wrong += ["nowhere"] if getattr(info, "exists", False) else []
             if kind in (str, str | None, list[str] | None):
-                yield [name, *positional, *required, f"{option.opts[0]}={INVALID_UTF8}"], r"\udcff"
+                yield [name, *needed, *required, f"{option.opts[0]}={INVALID_UTF8}"], r"\udcff"
             for value in wrong:
                 yield [name, f"{option.opts[0]}={value}"], value
 
@@ -64,6 +65,20 @@ def test_parser_error_is_one_line_with_the_value_and_a_fix(arguments: list[str],
     assert (result.exit_code, result.stdout) == (2, "")
     assert re.fullmatch(r"journal: [^A-Z].*[^.]; .+\n", result.stderr)
     assert expected in result.stderr
+
+
+@pytest.mark.parametrize(
+    "typo", ["erse", "cancle", "retire-all", "restor", "compat", "vacum", "resolv", "mov", "outbox discar"]
+)
+def test_unknown_command_never_suggests_a_destructive_one(typo: str) -> None:
+    result = CliRunner().invoke(app, [typo], prog_name="journal")
+
+    assert result.exit_code == 2
+    assert re.search(r"; (see journal --help|did you mean '(outbox|owners|stats|verify)'\?)$", result.stderr)
+
+
+def test_unknown_command_suggests_a_harmless_one() -> None:
+    assert "did you mean 'status'?" in CliRunner().invoke(app, ["statuss"]).stderr
 
 
 def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -83,5 +98,8 @@ def test_every_command_has_help() -> None:
     helped = {name: CliRunner().invoke(app, [str(name), "--help"]) for name in commands}
 
     assert listed.exit_code == 2
-    assert all(str(name) in listed.output for name in commands)
+    shown = re.findall(r"^│ ([a-z-]+) ", listed.output.partition("Every day")[2], re.MULTILINE)
+    assert (shown[0], len(shown) <= 30) == ("status", True)
+    for name in map(str, {*commands} - {*shown} - ALIASES.keys()):
+        assert f"journal {name}" in " ".join(COMMANDS[name.split()[0]].help.split())
     assert all(help_.exit_code == 0 and "--json" in help_.stdout for help_ in helped.values())

@@ -1,8 +1,11 @@
 """Operating a journal on PostgreSQL: commands, metrics and moving a live service."""
 
 import asyncio
+import contextlib
+from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
@@ -11,6 +14,8 @@ from docs.examples.shop import providers
 from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import run, run_json
+from tests.support.incident import Collector, handler_of
+from tests.support.mailer import BY
 from tests.support.postgres import connect, sql
 from tests.support.shop import Shop
 
@@ -48,13 +53,105 @@ def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_
         j.effect("mail", run=send)
         assert run_json("owners", postgres_url) == []
     assert run("late", postgres_url).output.split()[-3:] == ["mail", "accepted", '"first"']
+    assert run_json("effects", postgres_url, "--late") == run_json("late", postgres_url)
 
 
-def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
+def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_url: str) -> None:
+    def send() -> str:
+        sql(postgres_url, "UPDATE header SET silent_after = '0'")
+        resolve = ("resolve", postgres_url, "mail", "--not-performed", "not found", "--reason", "checked")
+        assert "journal owners retire" in run(*resolve).stderr
+        assert run("owners", "retire", postgres_url, run_json("owners", postgres_url)[0]["owner"]).exit_code == 0
+        assert run(*resolve).exit_code == 0
+        with journal.open(postgres_url) as other:
+            other.effect("mail", run=lambda: "second")
+        return "first"
+
     with journal.open(postgres_url) as j:
-        assert run("mark-restored", postgres_url).exit_code == 0
+        j.effect("mail", run=send)
+
+    listed = run("effects", postgres_url, "--duplicates")
+    assert (listed.exit_code, listed.output.split()[-2:]) == (1, ['"first"', '"second"'])
+    assert run("effects", "acknowledge", postgres_url, "mail", "--reason", "apologized").exit_code == 0
+    assert [run(command, postgres_url).exit_code for command in ("status", "verify")] == [0, 0]
+
+
+@pytest.mark.parametrize("content", [b"junk", b"\xa1\xff", msgspec.msgpack.encode(["s", "bad", "", 1, b"{"])])
+def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
+    postgres_url: str, tmp_path: Path, content: bytes
+) -> None:
+    with journal.open(postgres_url) as j:
+        with connect(postgres_url) as connection:
+            connection.execute("SELECT enqueue_v1(%s, %s)", [j.journal_id, content])
+            j.enqueue(connection, "s", 1, op_id="good")
+        (finding,) = j.verify()
+        assert (finding.table, finding.problem.startswith("entry 1 is malformed")) == ("outbox", True)
+        assert sql(postgres_url, "SELECT id, op_id FROM outbox ORDER BY id") == [(1, None), (2, "good")]
+        assert run_json("status", postgres_url)[0]["outbox_seconds"] < 3_600
+        j.backup(tmp_path / "backup")
+
+        assert j.drain() == 1
+        assert j.retry_refused(1)
+        assert j.drain() == 0
+        assert [each.op_id for each in j.read("s")] == ["good"]
+    for command in ("status", "outbox", "verify"):
+        assert run(command, postgres_url).exit_code == 1
+    assert "entry 1 is malformed" in run("verify", postgres_url).stdout
+    assert run("outbox", "discard", postgres_url, 1).exit_code == 0
+    assert [run(command, postgres_url).exit_code for command in ("status", "outbox", "verify")] == [0, 0, 0]
+
+
+def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
+    collector = Collector(postgres_url)
+    with contextlib.closing(collector.app) as app:
+        labels = {f"name-{number}": "é" * 20 * number for number in range(8)}
+        running = handler_of(app, name="running", labels=lambda _: labels)(lambda _: compare())
+
+        def compare() -> int:
+            names = "handler id status reason error result labels worker failures operation_position".split()  # noqa: SIM905 - shorter
+            times = [f"round(extract(epoch FROM {name}))" for name in ("submitted_at", "updated_at", "due_at")]
+            columns = ", ".join([*names, "parent_handler", "parent_id", *times])
+            expected = [
+                (
+                    *(getattr(job, name) for name in names),
+                    *(job.parent or (None, None)),
+                    *(at and at // 10**9 for at in (job.submitted_at, job.updated_at, job.due_at)),
+                )
+                for job in app.jobs()
+            ]
+            assert sql(postgres_url, f"SELECT {columns} FROM jobs ORDER BY operation_position") == expected
+            return len(expected)
+
+        collector.diverge("diverged")
+        collector.method = "charge"
+        collector.park("parked")
+        collector.duplicate("completed")
+        collector.admin.pause("handler", "collect", **BY)
+        collector.due = [f"child-{number}" for number in range(20)]
+        collector.nightly.submit(datetime.now(UTC), id="tonight")
+        collector.collect.submit({"id": "x", "customer": "ben"}, id="delayed", delay=60)
+        collector.submit("cancelled")
+        collector.admin.cancel("collect", "cancelled", **BY)
+        app.recover()
+        job = running.submit(None, id="a")
+        app.recover()
+        assert job.result(0) == compare() == 27
+
+        with connect(postgres_url) as connection:
+            running.submit(7, id="enqueued", delay=60, connection=connection)
+        assert sql(postgres_url, "SELECT op_id, operation, reason FROM outbox") == [("enqueued", 7, None)]
+        assert len(sql(postgres_url, "TABLE operations")) == 27
+        assert len(sql(postgres_url, "TABLE effects")) == len(list(app.journal.effects())) == 3
+
+
+@pytest.mark.parametrize("command", ["restore --mark", "mark-restored"])
+def test_mark_restored_reaches_an_open_handle(postgres_url: str, command: str) -> None:
+    with journal.open(postgres_url) as j:
+        assert run(*command.split(), postgres_url).exit_code == 0
         with pytest.raises(journal.EffectUnresolvedError, match="restored"):
             j.effect("mail", run=lambda: "sent")
+        assert run("confirm-restored", postgres_url, "--reason", "nothing was lost").exit_code == 0
+        assert j.effect("mail", run=lambda: "sent") == journal.Accepted("sent", "run")
 
 
 def test_shop_moves_with_jobs_asleep_and_parked(postgres_url: str, tmp_path: Path) -> None:

@@ -1,0 +1,63 @@
+"""`journal schedules`."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import typer
+
+from journal._text import format_schedule
+from journal.admin import Admin, ScheduleStatus
+from journal.cli import actions, common
+
+_LAST_JOBS: Final = 3
+
+
+def schedules(path: common.JournalPath, as_json: common.AsJson = False) -> None:
+    """List the schedules with their next ticks and last jobs.
+
+    To run one now, use `journal schedules run`.
+    """
+    with common.open_journal(path) as j:
+        admin = Admin(j)
+        found = admin.status().schedules
+        if not as_json:
+            print_schedules(admin, found)
+            return
+        for each in found:
+            common.print_json(vars(each) | {"jobs": admin.jobs(handler=each.name, limit=_LAST_JOBS).jobs})
+
+
+def print_schedules(admin: Admin, found: list[ScheduleStatus]) -> None:
+    """Print a table of schedules."""
+    rows = [
+        (
+            each.name,
+            format_schedule(each.when, each.timezone),
+            each.next_at and common.format_time(each.next_at),
+            common.format_duration(int(each.late_seconds * 1e9)) if each.is_late else "-",
+            ", ".join(f"{job.id} {job.status}" for job in admin.jobs(handler=each.name, limit=_LAST_JOBS).jobs),
+        )
+        for each in found
+    ]
+    common.print_rows(rows, ("schedule", "when", "next tick", "late by", "last jobs"))
+
+
+def run_schedule(
+    path: common.JournalPath,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the schedule.")],
+    *,
+    reason: actions.Reason,
+    actor: actions.Actor = "",
+    log: actions.LogFile = None,
+    as_json: common.AsJson = False,
+) -> None:
+    """Add a job to a schedule, with the current time as its tick.
+
+    The regular ticks do not move, and `overlap=False` does not hold this job back.
+    """
+    with actions.open_admin(path, log) as admin:
+        job_id = admin.run_schedule(name, actor=actor, reason=reason)
+    if job_id is None:
+        common.fail(f"nothing was changed: {name!r} was already run in this second", common.EXIT_FOUND)
+    common.print_report(f"submitted job {job_id} to {name}", as_json, handler=name, id=job_id)

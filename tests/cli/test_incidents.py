@@ -1,0 +1,243 @@
+"""Handling an incident from the command line."""
+
+import json
+import re
+import shlex
+import sys
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner, Result
+
+import journal
+from journal.cli.app import app
+from tests.support.cli import run, run_json
+from tests.support.incident import Collector, handler_of
+
+Command = Callable[..., Result]
+
+
+@pytest.fixture
+def command(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> Command:
+    """Return a function that runs a command line, and checks its exit status. The app is `service:app`."""
+    service: Any = ModuleType("service")
+    service.app = collector.app
+    monkeypatch.setitem(sys.modules, "service", service)
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.setenv("JOURNAL_URL", str(collector.location))
+
+    def invoke(line: str, status: int = 0) -> Result:
+        collector.app.close()
+        result = CliRunner().invoke(app, shlex.split(line), catch_exceptions=False)
+        assert result.exit_code == status, result.output
+        return result
+
+    return invoke
+
+
+def ids(result: Result) -> list[str]:
+    return [json.loads(line)["id"] for line in result.stdout.splitlines()]
+
+
+def test_outage_is_one_group_that_one_command_retries(collector: Collector, command: Command) -> None:
+    collector.park("in-1", "in-2", "in-3")
+    collector.park("lost", failure=TimeoutError)
+    (group,) = re.findall(
+        r"^(\w+) +3 +collect +parked .* in-1 +ConnectionError", command("status", 1).stdout, re.MULTILINE
+    )
+    assert json.loads(command("status --json", 1).stdout)["failures"][0]["id"] == group
+    assert command("show in-1").stdout.count("in request_payment") == 1
+
+    assert "now paused" in command("pause effect charge --reason outage --actor ann").stdout
+    assert "'charge' was paused by ann" in command("status", 1).stdout
+    assert "would retry 3 jobs" in command(f"retry --all --group {group} --dry-run").stdout
+    assert command(f"retry --all --group {group} --reason fixed").stdout == "retried 3 jobs\n"
+    collector.app.recover()
+    assert collector.charges == []
+
+    assert json.loads(command("resume effect charge --reason over --json").stdout)["changed"]
+    collector.app.recover()
+    assert collector.charges == ["in-1", "in-2", "in-3"]
+    assert "left out 1 job with an uncertain effect" in command("retry --all --reason again").stderr
+
+
+def test_bulk_action_skips_what_changed_after_the_dry_run(collector: Collector, command: Command) -> None:
+    collector.park("a", "b")
+    collector.park("c", customer="ben")
+    preview = json.loads(command("cancel --all --label customer=ann --dry-run --json").stdout)
+    command("retry a --reason fixed")
+
+    result = command(f"cancel --all --label customer=ann --at {preview['position']} --reason closed --json", 1)
+
+    assert (preview["count"], json.loads(result.stdout)) == (2, {"changed": 1, "skipped": 1})
+    assert collector.statuses() == {"a": "pending", "b": "cancelled", "c": "parked"}
+
+
+def test_jobs_are_found_by_each_filter(collector: Collector, command: Command) -> None:
+    collector.park("in-1", customer="a=b")
+    collector.due = ["in-2", "other"]
+    collector.nightly.submit(datetime.now(UTC), id="2026/1")
+    collector.app.recover()
+
+    assert ids(command("jobs --label customer=a=b --json")) == ids(command("jobs --error DOWN --json")) == ["in-1"]
+    assert ids(command("jobs --prefix in- --json")) == ["in-1", "in-2"]
+    assert ids(command("jobs --parent nightly/2026/1 --json")) == ["in-2", "other"]
+    assert "children: 2 completed" in command("show 2026/1").stdout
+    assert "labels: customer=ann\nparent: nightly/2026/1" in command("show other").stdout
+
+
+@pytest.mark.parametrize(
+    "line, message",
+    [
+        ("cancel --handler collect --reason x", "either an ID or --all"),
+        ("cancel a --prefix a --reason x", "need --all"),
+        ("cancel a --dry-run", "need --all"),
+        ("cancel --all", "--reason"),
+        ("retry a", "--reason"),
+        ("cancel --all --children --reason x", "--children"),
+        ("cancel --all --label customer --reason x", "NAME=VALUE"),
+        ("cancel --all --label a=1 --label a=2 --reason x", "two values"),
+        ("cancel --all --status stuck --reason x", "not 'stuck'"),
+        ("cancel --all --group 1 --reason x", "not '1'"),
+        ("retry --all --parent a --reason x", "HANDLER/ID"),
+        ("retry --all --handler colect --reason x", "collect, nightly"),
+        ("pause effect chrage --reason x", "charge, debit"),
+        ("pause job a --reason x", "'handler' or 'effect'"),
+        ("schedules run daily --reason x", "the journal has: nightly"),
+        ("audit --app service:app", "--since"),
+        ("audit --app service:app --since yesterday", "not a time"),
+        ("audit --app service:app --since 1h", "no effect has an audit function"),
+        ("effects --duplicates --limit 1", "cannot be combined"),
+        ("log --export --limit 1", "whole journal"),
+    ],
+)
+def test_malformed_command_changes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str, message: str
+) -> None:
+    collector = Collector(tmp_path)
+    collector.submit("a")
+    head = collector.app.journal.head()
+    collector.app.close()
+    monkeypatch.setitem(sys.modules, "service", collector)
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.setenv("JOURNAL_URL", str(tmp_path))
+
+    result = run(*line.split())
+
+    assert (result.exit_code, message in result.stderr) == (2, True), result.output
+    with journal.open(tmp_path) as j:
+        assert j.head() == head
+
+
+def test_diverged_job_is_shown_and_accepted(collector: Collector, command: Command) -> None:
+    collector.diverge("a")
+    assert re.search(r'recorded call: effect .*"charge".*\nnew call: effect .*"debit"', command("show a").stdout)
+    assert "diverged" in command("check service:app", 1).stdout
+
+    command("retry a --accept-changes --reason intended")
+
+    collector.app.recover()
+    assert collector.statuses() == {"a": "completed"}
+    assert command("check service:app").stdout == "no problems found\n"
+
+
+def test_schedule_is_run_and_cancelled_with_its_children(collector: Collector, command: Command) -> None:
+    collector.due = ["a"]
+    collector.admin.pause("handler", "collect", actor="ann", reason="outage")
+    assert "late by" in command("status").stdout  # The command uses the real clock.
+
+    job_id = json.loads(command("schedules run nightly --reason missed --json").stdout)["id"]
+    collector.app.recover()
+    assert re.search(rf"nightly +0 2 \* \* \* \(Europe/Berlin\) .* {job_id} waiting", command("schedules").stdout)
+    assert json.loads(command("schedules --json").stdout)["jobs"][0]["id"] == job_id
+    assert "waits for: job collect/a" in command(f"show {job_id}").stdout
+
+    command(f"cancel {job_id} --children --reason wrong")
+    assert collector.statuses() == {"a": "cancelled"}
+
+
+def test_values_with_different_ids_queue_up(collector: Collector, command: Command) -> None:
+    collector.submit("a")
+    for event_id, value, status in (("1", 1, 0), ("2", 2, 0), ("1", 3, 1)):
+        command(f"deliver a card {value} --id {event_id} --reason test", status)
+
+
+def test_known_duplicate_is_listed_until_it_is_acknowledged(collector: Collector, command: Command) -> None:
+    key = shlex.quote(json.dumps(collector.duplicate("a")))
+    assert '"ch-late"' in command("status", 1).stdout
+    assert json.loads(command("effects --duplicates --json", 1).stdout)["proof"] == "ch-late"
+
+    command(f"effects acknowledge {key} --reason refunded")
+
+    command(f"effects acknowledge {key} --reason refunded", 1)
+    command("status")
+    assert "duplicate acknowledged: refunded" in command(f"show {key}").stdout
+
+
+def test_restore_is_confirmed_after_showing_what_it_affects(collector: Collector, tmp_path: Path) -> None:
+    collector.charge.reconcile(lambda invoice: None)
+    collector.submit("a", "b")
+    collector.app.journal.backup(copy := tmp_path / "copy")
+
+    for arguments, status in ((["status"], 1), (["confirm-restored", "--dry-run"], 0), (["confirm-restored"], 2)):
+        result = run(*arguments, copy)
+        assert (result.exit_code, "lost records: 2." in result.stdout) == (status, True)
+        assert "Effects without a lookup: debit." in result.stdout
+
+    (report,) = run_json("confirm-restored", copy, "--reason", "checked")
+    assert (report["jobs"], report["without_lookup"], report["confirmed"]) == (2, ["debit"], True)
+    assert [run("status", copy).exit_code, run("confirm-restored", copy, "--reason", "again").exit_code] == [0, 1]
+
+
+def test_audit_exits_with_1_for_findings_and_2_if_the_provider_fails(collector: Collector, command: Command) -> None:
+    answers: list[Any] = [[], [], [(None, object())]]
+    collector.charge.audit(lambda since, until: answers.pop())
+    collector.submit("a")
+    collector.app.recover()
+    collector.clock.advance(600)
+
+    found = command("audit --app service:app --since 1h --json", 1).stdout.splitlines()
+    assert [json.loads(line)["kind"] for line in found] == ["missing", "unknown"]
+    assert command("audit --app service:app --since 2025-12-31T23:00", 1).stdout.startswith("missing: effect")
+    assert command("audit --app service:app --since 2h --until 1h").stdout == "no differences found\n"
+    assert "IndexError" in command("audit --app service:app --since 1h", 2).stderr
+
+
+def test_long_lists_are_shortened_unless_full(collector: Collector, command: Command) -> None:
+    collector.park(*"abcdefghijkl", failure=TimeoutError)
+
+    assert "and 2 more; pass --full" in command("status", 1).stdout
+    assert command("status --full", 1).stdout.count('"charge"]') == 12
+
+
+@pytest.mark.postgres
+@pytest.mark.slow
+def test_status_names_the_worker_of_a_running_call(postgres_url: str) -> None:
+    service, started, release = journal.App(postgres_url), threading.Event(), threading.Event()
+
+    @service.effect(limit=service.limit("bank", concurrency=1))
+    def charge() -> None:
+        started.set()
+        release.wait(60)
+
+    handler_of(service, name="work")(lambda order: charge()).submit(1, id="a")
+    with service.journal, service.worker():
+        try:
+            started.wait(60)
+            (job,), output = run_json("jobs", postgres_url), run("status", postgres_url).stdout
+        finally:
+            release.set()
+
+    assert re.search(rf'oldest running call is \["work",1,"a","charge"\], for .* on {job["worker"]}', output)
+    assert re.search(rf"{job['worker']} .* 1 of 8 +0 +work/a", output)
+    assert re.search(r"bank +1 at once +1 +0 +saturated", output)
+
+
+@pytest.mark.parametrize("old, new", [("streams", "stats --streams"), ("export", "log --export")])
+def test_merged_command_still_works_under_its_old_name(path: Path, old: str, new: str) -> None:
+    assert run_json(old, path) == run_json(*new.split(), path) != []
