@@ -30,7 +30,7 @@ def create_app(
         source: The app or journal to show. An `App` is opened on the first request. The UI never closes its source.
         authorize: A plain or async function, called for each page and action. It returns the operator's name, which is
             recorded with each action; `None` to deny access; or a response, such as a redirect to a login page.
-        allow_writes: Allow resolving effects, and retrying and cancelling jobs. All of these are POST requests.
+        allow_writes: Allow changes, such as retrying a job or resolving an effect. All of these are POST requests.
         allowed_hosts: The accepted names in the `Host` header, without ports or wildcards.
 
     Raises:

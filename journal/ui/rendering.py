@@ -18,7 +18,7 @@ from urllib.parse import urlencode
 import jinja2
 import msgspec
 
-from journal._text import escape, format_duration, format_key, format_time
+from journal._text import escape, format_bounds, format_count, format_duration, format_key, format_schedule, format_time
 from journal.ui.timeline import events
 
 STYLE: Final = (files("journal.ui") / "static" / "style.css").read_text(encoding="utf-8")
@@ -51,7 +51,12 @@ def _truncate(text: str, chars_max: int) -> str:
 
 
 def _pretty(value: Any) -> str:
-    return "\n".join(map(escape, _truncate(msgspec.json.format(to_json(value)), _JSON_CHARS_MAX).split("\n")))
+    return _lines(_truncate(msgspec.json.format(to_json(value)), _JSON_CHARS_MAX))
+
+
+def _lines(text: str) -> str:
+    """Escape the control characters other than line breaks."""
+    return "\n".join(map(escape, text.split("\n")))
 
 
 def _leaves(value: Any, name: str = "") -> Iterator[tuple[str, str]]:
@@ -86,17 +91,20 @@ TEMPLATES.globals.update(
     url=jinja2.pass_context(lambda context, path, **query: build_url(context["root"] + path, query)),
 )
 TEMPLATES.filters.update(
+    bounds=lambda limit: format_bounds(limit.concurrency, limit.rate),
     clip=lambda text, chars_max=500: escape(_truncate(str(text), chars_max)),
     duration=format_duration,
     events=events,
     json=to_json,
     key=format_key,
+    lines=_lines,
     number="{:,}".format,
     phrase=lambda code: HTTPStatus(code).phrase.capitalize(),
-    plural=lambda count, noun: f"{count:,} {noun}{'' if count == 1 else 's'}",
+    plural=format_count,
     pretty=_pretty,
     preview=lambda value: list(islice(_leaves(value), _PREVIEW_FIELDS_MAX)),
     relative=_relative,
     second=lambda at: format_time(at).partition(".")[0],
     time=format_time,
+    timing=lambda schedule: format_schedule(schedule.when, schedule.timezone),
 )

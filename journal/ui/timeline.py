@@ -70,7 +70,10 @@ def _event(entry: LogEntry, subject: str | None, fields: dict[str, Any]) -> Even
         state = "expired"
     title = _TITLES.get(state, state).format_map(fields)
     shown = {name: fields[name] for name in _TEXT_FIELDS if fields.get(name)}
-    if fields.get("via") == "resolve":
+    if state == "late" and fields.get("via") == "resolve":
+        title = "Duplicate acknowledged"
+        shown = {"note": fields["error"].partition(": ")[2]} if fields.get("error") else {}
+    elif fields.get("via") == "resolve":
         title = f"Resolved as {'not performed' if state == 'failed' else state}"
     elif fields.get("via") == "reconcile" and state != "uncertain":  # An effect without a lookup also has this value.
         shown["via"] = "reconcile"

@@ -7,9 +7,11 @@ const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
 
 function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
+  // Keep the tracebacks that the operator has opened or closed.
+  for (const details of fresh.querySelectorAll("details")) details.open = byId(details.id)?.open ?? details.open;
   if (region.querySelector(fresh.hidden ? "form[data-edited]" : "form")) {
     // Even an empty form keeps its position: the operator may have checked with the provider before a new attempt.
-    byId("stale").hidden = region.dataset.position === fresh.dataset.position;
+    region.querySelector(".stale").hidden = region.dataset.position === fresh.dataset.position;
     return;
   }
   const selection = getSelection();
@@ -67,7 +69,7 @@ addEventListener("hashchange", logIn);
 logIn();
 
 const toggle = byId("live");
-if (toggle) {
+if (toggle && document.querySelector("main [data-live]")) {
   toggle.hidden = false;
   toggle.setAttribute("aria-pressed", !isPaused());
   toggle.addEventListener("click", () => {

@@ -12,6 +12,7 @@ from tests.support.browser import serve
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "job?handler=fulfil&id=poison"
+ACTION_PATHS = ("job", "bulk", "effect", "duplicate", "pause", "schedule", "restore")
 PAGES = {
     "": "lost@example.org",
     "jobs?status=parked&handler=fulfil&id=": "poison",
@@ -23,6 +24,16 @@ PAGES = {
     "search?q=LOST@": "lost@example.org",
     "search?q=mail": "sent@example.org",
     "search?q=poison": "KeyError",
+    "search?q=keyerr": "poison",
+    "jobs?prefix=se": "sent",
+    "bulk?action=retry": "Left out: 1 job with an uncertain effect",
+    "effects?duplicates=1": "No known duplicates",
+    "handlers": "fulfil",
+    "pause?kind=effect&name=mail": "Pause this effect",
+    "limits": "No limits",
+    "schedules": "No schedules",
+    "workers": "No workers",
+    "restore": "No restore is waiting",
 }
 """Text that each page shows for the `app` fixture."""
 

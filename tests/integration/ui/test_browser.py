@@ -4,9 +4,10 @@ import contextlib
 import json
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import httpx
@@ -17,7 +18,7 @@ from starlette.routing import Route, Router
 
 from journal import App, Retry, Uncertain
 from journal.admin import Admin
-from tests.integration.ui.support import LOST, LOST_KEY, PAGES, mounted
+from tests.integration.ui.support import ACTION_PATHS, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
 from tests.support.shop import Shop
 
@@ -91,6 +92,9 @@ def test_command_requires_its_token_and_does_not_leak_it(page: Page, app: App, t
 
         expect(page.get_by_role("contentinfo")).to_contain_text("Read-only")
         assert page.url == url
+        for path in ACTION_PATHS:  # The token is that of a read-only site.
+            answer = page.request.post(f"{url}{path}", headers={"Origin": url.rstrip("/")})
+            assert (answer.status, "read-only" in answer.text()) == (403, True), path
         (cookie,) = page.context.cookies()
         assert (cookie["httpOnly"], cookie["sameSite"]) == (True, "Strict")
     assert token not in f"{sent}{cookie}{page.content()}{(tmp_path / 'ui.log').read_text()}"
@@ -109,7 +113,7 @@ def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, a
         page.clock.run_for(3_000)
 
         expect(page.locator(".timeline")).to_contain_text("asked the provider")
-        expect(page.locator("#stale")).to_be_visible()
+        expect(page.locator("#actions .stale")).to_be_visible()
         expect(reason).to_have_value(draft)
 
         page.get_by_label("It did not happen: resend").check()
@@ -137,48 +141,81 @@ def test_page_on_another_port_cannot_frame_the_site_or_submit_a_form(page: Page,
 
 
 def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tmp_path: Path) -> None:
-    app = App(tmp_path / "<img data-evil>")
+    app, paths = App(tmp_path / "<img data-evil>"), iter([True, False])
 
-    @app.effect(name=HOSTILE)
+    @app.effect(name=HOSTILE, limit=app.limit(HOSTILE, rate=(9, 60)))
     def mail(order: dict[str, str]) -> str:
         if order["case"] == "uncertain":
             raise TimeoutError(HOSTILE)
         return HOSTILE
 
     step = app.step(name=f"step{HOSTILE}")(lambda: HOSTILE)
+    other = app.effect(name=f"other{HOSTILE}")(lambda order: HOSTILE)
 
-    @app.handler(HOSTILE, name=HOSTILE, retry=Retry(attempts=1))
+    @app.handler(HOSTILE, name=HOSTILE, retry=Retry(attempts=1), labels=lambda _: {HOSTILE: HOSTILE})
     def fulfil(order: dict[str, str]) -> str:
         if order["case"] == "parked":
             raise ValueError(HOSTILE)
+        if order["case"] == "diverged":
+            (mail if next(paths, False) else other)(order)
         app.wait_for(HOSTILE)
         return f"{step()}{mail(order)}"
 
+    @app.schedule("0 2 1 1 *", name=f"nightly{HOSTILE}")
+    def nightly(at: datetime) -> None:
+        fulfil.submit({"case": "child"}, id=f"child{HOSTILE}").result()
+
     with contextlib.closing(app):
-        admin = Admin(app.journal)
-        for case in ("uncertain", "completed", "parked", "waiting", "cancelled"):
+        admin, by = Admin(app.journal), {"actor": HOSTILE, "reason": HOSTILE}
+        for case in ("uncertain", "completed", "parked", "diverged", "cancelled"):
             fulfil.submit({HOSTILE: HOSTILE, "case": case}, id=case + HOSTILE)
-        for case in ("uncertain", "completed"):
+        nightly.submit(datetime.now(UTC), id=HOSTILE)
+        app.recover()
+        for case in ("uncertain", "completed", "diverged"):
             admin.deliver(HOSTILE, case + HOSTILE, HOSTILE, HOSTILE, actor=HOSTILE, reason=HOSTILE)
         admin.cancel(HOSTILE, f"cancelled{HOSTILE}", actor=HOSTILE, reason=HOSTILE)
         app.journal.run_effect(HOSTILE, lambda: HOSTILE)
         app.recover()
+        admin.pause("effect", HOSTILE, **by)
         page.set_viewport_size({"width": 360, "height": 700})
         with app.worker(), mounted(app, HOSTILE, allow_writes=True) as client:
-            reflected = [("search", "q"), ("jobs", "id"), ("jobs", "status"), ("effects", "name"), ("", "done")]
-            urls = [f"{client.base_url}{path}?{httpx.QueryParams({name: HOSTILE})}" for path, name in reflected]
-            urls += [f"{client.base_url}{path}" for path in ("jobs", "effects?all=1")]
+            reflected = [("search", "q"), ("effects", "name"), ("", "done"), ("", "skipped")]
+            reflected += [("jobs", name) for name in ("id", "prefix", "error", "label")]
+            rejected = [("jobs", "status"), ("jobs", "group"), ("bulk", "action"), ("schedule", "name")]
+            codes = {f"{path}?{httpx.QueryParams({name: HOSTILE})}": 200 for path, name in reflected}
+            codes |= {f"{path}?{httpx.QueryParams({name: HOSTILE})}": 400 for path, name in rejected}
+            codes[f"schedule?{httpx.QueryParams(name=HOSTILE)}"] = 404
+            codes[f"bulk?{httpx.QueryParams(action='cancel', error=HOSTILE)}"] = 200
+            urls = [*codes, "jobs", "effects?all=1", "handlers", "limits", "schedules", "workers"]
+            seen = ""
             for url in urls:
-                response = page.goto(url)
+                response = page.goto(f"{client.base_url}{url}")
                 assert response
-                assert response.status == (400 if "status=" in url else 200), url
+                assert response.status == codes.get(url, 200), url
                 assert page.locator("[data-evil]").count() == 0, url
                 text, width, links = page.evaluate(
                     "[document.body.innerText, document.documentElement.scrollWidth,"
                     " [...document.querySelectorAll('.row a')].map(link => link.href)]"
                 )
                 assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
-                urls.extend(set(links) - set(urls))
-            assert len(urls) == 7 + 5 + 3  # Five jobs and three effects were found.
+                seen += text
+                links = {link.removeprefix(str(client.base_url)) for link in links if "status=" not in link}
+                urls.extend(links - set(urls))
+            visited = Counter(url.partition("?")[0] for url in urls)
+            assert (visited["job"], visited["effect"], visited["pause"], visited["schedule"]) == (7, 4, 4, 2)
+            for title in ("Tracebacks", "Where the replay diverged", "Children", "Waits for", "Retry 1 job"):
+                assert title in seen
             with pytest.raises(Error, match="Content Security Policy"):
                 page.add_script_tag(content="alert(1)")
+
+
+def test_live_update_keeps_a_traceback_open_or_closed(page: Page, app: App) -> None:
+    page.clock.install()
+    with mounted(app) as client:
+        page.goto(f"{client.base_url}{POISON}")
+        page.locator("summary").click()
+        Admin(app.journal).cancel("fulfil", "poison", actor="ben", reason="gave up")
+        page.clock.run_for(3_000)
+
+        expect(page.locator(".timeline")).to_contain_text("gave up")
+        expect(page.locator("details pre")).to_be_hidden()

@@ -1,0 +1,118 @@
+"""The actions. Each form has the `position` of what its page showed, and changes nothing if that is out of date."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+from starlette.exceptions import HTTPException
+
+import journal
+from journal.admin import Admin, Preview
+from journal.ui import fields
+from journal.ui.fields import Fields
+from journal.ui.rendering import build_url
+
+STALE: Final = "This page is out of date, so nothing was changed. Reload it and check again."
+
+
+class Submitted(msgspec.Struct, frozen=True):
+    """A form that an operator has sent. `by` has the `actor` and the `reason`."""
+
+    admin: Admin
+    query: Fields
+    form: Fields
+    by: dict[str, Any]
+
+    @property
+    def position(self) -> int:
+        """The position of what the page showed."""
+        position: int = fields.decode(self.form, "position", int)
+        return position
+
+    def choice(self, *allowed: str) -> str:
+        """Return the chosen action."""
+        action = fields.required(self.form, "action")
+        if action not in allowed:
+            raise ValueError(f"action must be one of {', '.join(allowed)}, not {action!r}")
+        return action
+
+
+def change_job(sent: Submitted) -> str:
+    """Retry or cancel a job. Like each action, return the path and the query of the next page."""
+    action = sent.choice("retry", "accept-changes", "cancel", "cancel-all")
+    job = {"handler": fields.required(sent.query, "handler"), "id": fields.required(sent.query, "id")}
+    options = job | sent.by | {"expected_position": sent.position}
+    if action in ("retry", "accept-changes"):
+        _require(sent.admin.retry(accept_changes=action == "accept-changes", **options))
+    else:
+        _require(sent.admin.cancel(children=action == "cancel-all", **options))
+    return build_url("/job", job | {"done": action})
+
+
+def change_jobs(sent: Submitted) -> str:
+    """Retry or cancel the jobs of a preview."""
+    action: Any = sent.choice(fields.required(sent.query, "action"))
+    count = fields.decode(sent.form, "count", int)
+    preview = Preview(action, fields.job_filter(sent.query, "action"), count, sent.position)
+    applied = sent.admin.apply(preview, **sent.by)
+    _require(applied.changed)
+    return build_url("/", {"done": f"bulk-{action}", **vars(applied)})
+
+
+def outcome_of(action: str, why: str = "", result: Any = None) -> dict[str, Any]:
+    """Return the `outcome` and `resend` arguments of `Admin.resolve` for a choice of the form."""
+    outcomes = {"accepted": journal.Accepted(result), "uncertain": journal.Uncertain()}
+    return {"outcome": outcomes.get(action, journal.NotPerformed(why)), "resend": action == "resend"}
+
+
+def resolve(sent: Submitted) -> str:
+    """Record the outcome of an effect."""
+    action = sent.choice("accepted", "resend", "not-performed", "uncertain")
+    result = fields.decode(sent.form, "result", Any) if action == "accepted" else None
+    outcome = outcome_of(action, sent.by["reason"], result)
+    try:
+        sent.admin.resolve(fields.key(sent.query), **outcome, **sent.by, expected_position=sent.position)
+    except journal.EffectConflictError as error:
+        _require(not error.record or error.record.position == sent.position)
+        raise
+    return build_url("/effect", {"key": sent.query["key"], "done": action})
+
+
+def acknowledge(sent: Submitted) -> str:
+    """Acknowledge a known duplicate."""
+    action = sent.choice("acknowledge")
+    _require(sent.admin.acknowledge(fields.key(sent.query), **sent.by, expected_position=sent.position))
+    return build_url("/effect", {"key": sent.query["key"], "done": action})
+
+
+def pause(sent: Submitted) -> str:
+    """Pause or resume a handler or an effect."""
+    action = sent.choice("pause", "resume")
+    kind: Any = fields.required(sent.query, "kind")
+    name = fields.required(sent.query, "name")
+    if action == "pause":
+        _require(sent.admin.pause(kind, name, **sent.by))
+    else:
+        _require(sent.admin.resume(kind, name, **sent.by, expected_position=sent.position))
+    return build_url("/", {"done": action})
+
+
+def run_schedule(sent: Submitted) -> str:
+    """Add a job to a schedule."""
+    action, name = sent.choice("run"), fields.required(sent.query, "name")
+    job_id = sent.admin.run_schedule(name, **sent.by, expected_position=sent.position)
+    _require(job_id)
+    return build_url("/job", {"handler": name, "id": job_id, "done": action})
+
+
+def confirm_restored(sent: Submitted) -> str:
+    """Confirm a restore. Its ID takes the place of a position."""
+    action = sent.choice("confirm")
+    _require(sent.admin.confirm_restored(**sent.by, expected_id=fields.required(sent.form, "position")))
+    return build_url("/", {"done": action})
+
+
+def _require(is_current: object) -> None:
+    if not is_current:
+        raise HTTPException(409, STALE)

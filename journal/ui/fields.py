@@ -1,0 +1,66 @@
+"""Parsing the fields of queries and forms. A malformed field raises `ValueError`.
+
+Names and keys may contain any character, so they are passed in the query string. A key is encoded as JSON.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, cast
+
+import msgspec
+from starlette.requests import Request
+
+from journal._codec.depth import check_json_depth
+from journal._codec.errors import ValueRejectedError
+from journal._text import parse_labels
+from journal.admin import JobFilter
+
+Fields = Mapping[str, str]
+
+_PLAIN_FILTERS: Final = ("handler", "status", "id", "prefix", "error", "group")
+FILTERS: Final = (*_PLAIN_FILTERS, "label", "parent_handler", "parent")
+"""The fields that select jobs."""
+
+
+def read_query(request: Request) -> dict[str, str]:
+    """Return the fields of the query that are not empty."""
+    query: dict[str, str] = {}
+    for name, value in request.query_params.multi_items():
+        if value and query.setdefault(name, value) != value:
+            raise ValueError(f"the field {name!r} has several values; pass one")
+    return query
+
+
+def required(fields: Fields, name: str) -> str:
+    """Return a field that must not be empty."""
+    if not fields.get(name):
+        raise ValueError(f"the {name} is required")
+    return fields[name]
+
+
+def decode(fields: Fields, name: str, annotation: Any) -> Any:
+    """Decode a required field as JSON."""
+    text = required(fields, name)
+    try:
+        check_json_depth(text.encode())
+        return msgspec.json.decode(text, type=annotation)
+    except (msgspec.DecodeError, ValueRejectedError) as error:
+        raise ValueError(f"the {name} {fields[name]!r} is invalid: {error}") from error
+
+
+def key(fields: Fields, name: str = "key") -> Any:
+    """Decode a required field as the key of an effect."""
+    return decode(fields, name, str | tuple[str | int, ...])
+
+
+def job_filter(query: Fields, *others: str) -> JobFilter:
+    """Return the filters of a query. It may have no other fields but `others`, so that a typo cannot select more jobs."""
+    for name in query.keys() - {*FILTERS, *others}:
+        raise ValueError(f"unknown filter {name!r}; use one of: {', '.join(FILTERS)}")
+    filters = cast("JobFilter", {name: query[name] for name in _PLAIN_FILTERS if name in query})
+    if "label" in query:
+        filters["labels"] = parse_labels([query["label"]])
+    if "parent" in query or "parent_handler" in query:
+        filters["parent"] = (required(query, "parent_handler"), required(query, "parent"))
+    return filters

@@ -1,0 +1,171 @@
+"""The pages. Each returns the values for its template, and reads a bounded number of finished jobs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any, Final
+
+from starlette.exceptions import HTTPException
+
+import journal
+from journal._text import parse_labels
+from journal.admin import Admin, EffectDetail, JobFilter, Pause, Status
+from journal.ui import fields
+from journal.ui.actions import outcome_of
+from journal.ui.fields import Fields
+from journal.ui.rendering import to_json
+
+Values = dict[str, Any]
+
+_PAGE_ROWS: Final = 50
+_OVERVIEW_ROWS: Final = 5
+_SEARCH_ROWS: Final = 10
+"""The jobs shown for each way in which a search can match. A link leads to the others."""
+_SEARCHED_EFFECTS_MAX: Final = 500
+"""The most effects whose arguments a search reads.
+
+Arguments have no index, so a search scans only the effects that need attention.
+"""
+_PERIODS: Final = {"1h": 3_600, "6h": 21_600, "24h": 86_400, "7d": 604_800}
+
+
+def overview(admin: Admin, query: Fields, status: Status) -> Values:
+    """Show what is wrong, and the recent activity."""
+    period = query.get("period", "1h")
+    if period not in _PERIODS:
+        raise ValueError(f"period must be one of {', '.join(_PERIODS)}, not {period!r}")
+    return {
+        "groups": admin.failures(),
+        "effects": admin.attention(limit=_OVERVIEW_ROWS) if status.uncertain or status.stalled else [],
+        "duplicates": admin.duplicates()[:_OVERVIEW_ROWS] if status.duplicates else [],
+        "activity": admin.activity(_PERIODS[period], points=30),
+        "periods": _PERIODS,
+        "period": period,
+    }
+
+
+def from_status(_admin: Admin, _query: Fields, _status: Status) -> Values:
+    """Show a page that needs only the status."""
+    return {}
+
+
+def jobs(admin: Admin, query: Fields, _status: Status) -> Values:
+    """List the jobs that match the filters."""
+    page = admin.jobs(**fields.job_filter(query, "after"), after=query.get("after"), limit=_PAGE_ROWS)
+    return {"page": page, "filters": _filters(query)}
+
+
+def _filters(query: Fields) -> dict[str, str]:
+    return {name: query[name] for name in fields.FILTERS if name in query}
+
+
+def job(admin: Admin, query: Fields, _status: Status) -> Values:
+    """Show one job."""
+    return {"detail": admin.job(fields.required(query, "handler"), fields.required(query, "id"))}
+
+
+def bulk(admin: Admin, query: Fields, _status: Status) -> Values:
+    """Preview a retry or a cancellation of the jobs that match the filters."""
+    action: Any = fields.required(query, "action")
+    return {"preview": admin.preview(action, **fields.job_filter(query, "action")), "filters": _filters(query)}
+
+
+def effects(admin: Admin, query: Fields, _status: Status) -> Values:
+    """List effects."""
+    after = fields.key(query, "after") if "after" in query else None
+    if "duplicates" in query:
+        return {"duplicates": admin.duplicates()[:_PAGE_ROWS], "effects": [], "after": None}
+    if "all" in query:
+        found = _details(admin, admin.journal.effects(after=after, limit=_PAGE_ROWS + 1))
+    else:
+        found = admin.attention(name=query.get("name"), after=after, limit=_PAGE_ROWS + 1)
+    following = to_json(found[-2].record.key) if found[_PAGE_ROWS:] else None
+    return {"duplicates": [], "effects": found[:_PAGE_ROWS], "after": following}
+
+
+def effect(admin: Admin, query: Fields, status: Status) -> Values:
+    """Show one effect, and the outcomes that an operator may record for it."""
+    key = fields.key(query)
+    if (detail := admin.effect(key)) is None:
+        raise HTTPException(404, f"No effect has the key {to_json(key)}.")
+    refusals = {}
+    for action in ("accepted", "resend", "not-performed", "uncertain"):
+        try:
+            admin.check_resolve(key, **outcome_of(action), expected_position=detail.record.position)
+        except (journal.EffectConflictError, journal.EffectInFlightError) as error:
+            refusals[action] = str(error)
+    duplicates = admin.duplicates() if status.duplicates else []
+    return {
+        "effect": detail,
+        "history": admin.journal.history(key),
+        "tracebacks": admin.tracebacks(key),
+        "refusals": refusals,
+        "duplicate": next((each for each in duplicates if each.effect.record.key == key), None),
+    }
+
+
+def pause(_admin: Admin, query: Fields, status: Status) -> Values:
+    """Offer to pause or resume a handler or an effect."""
+    kind, name = fields.required(query, "kind"), fields.required(query, "name")
+    names = {"handler": [each.name for each in status.handlers], "effect": status.effects}
+    if name not in names.get(kind, ()):
+        raise HTTPException(404, f"No {kind} has the name {name!r}.")
+    return {"kind": kind, "name": name}
+
+
+def pause_of(status: Status, kind: str, name: str) -> Pause | None:
+    """Return the pause of a handler or an effect, if it has one."""
+    return next((each for each in status.pauses if (each.kind, each.name) == (kind, name)), None)
+
+
+def schedules(admin: Admin, _query: Fields, status: Status) -> Values:
+    """List the schedules. The first ones are shown with their last jobs."""
+    shown = status.schedules[:_PAGE_ROWS]
+    return {"last_jobs": {each.name: admin.jobs(handler=each.name, limit=1).jobs for each in shown}}
+
+
+def schedule(admin: Admin, query: Fields, status: Status) -> Values:
+    """Show one schedule with its last jobs."""
+    name = fields.required(query, "name")
+    for each in status.schedules:
+        if each.name == name:
+            return {"schedule": each, "jobs": admin.jobs(handler=name, limit=_SEARCH_ROWS).jobs}
+    raise HTTPException(404, f"No schedule has the name {name!r}.")
+
+
+def search(admin: Admin, query: Fields, status: Status) -> Values:
+    """Search jobs by label, ID and error, and effects by key and content."""
+    text = query.get("q", "").strip()
+    if not text:
+        return {"results": [], "effects": [], "has_more": False}
+    labels = [text, *(f"{name}={text}" for name in admin.label_names())]
+    searches: list[tuple[str, str, JobFilter]] = [("prefix", text, {"prefix": text}), ("error", text, {"error": text})]
+    for label in labels:
+        with contextlib.suppress(ValueError):
+            searches.insert(0, ("label", label, {"labels": parse_labels([label])}))
+    results = []
+    for name, value, filters in searches:
+        with contextlib.suppress(ValueError):  # The text may be too long for this filter.
+            if (page := admin.jobs(**filters, limit=_SEARCH_ROWS)).jobs:
+                results.append((name, value, page))
+    found = _search_effects(admin, query, text, has_attention=bool(status.uncertain or status.stalled))
+    return {"results": results, "effects": found[:_PAGE_ROWS], "has_more": len(found) > _PAGE_ROWS}
+
+
+def _search_effects(admin: Admin, query: Fields, text: str, *, has_attention: bool) -> list[EffectDetail]:
+    found = [
+        each
+        for each in (admin.attention(limit=_SEARCHED_EFFECTS_MAX) if has_attention else ())
+        if text.casefold() in to_json([each.record.key, each.record.error, each.arguments, each.operation]).casefold()
+    ]
+    prefixes: list[journal.Key] = [text, (text,)]
+    with contextlib.suppress(ValueError):
+        prefixes.append(fields.key(query, "q"))
+    for prefix in prefixes:
+        found += _details(admin, admin.journal.effects(prefix=prefix, limit=_PAGE_ROWS + 1))
+    return list({each.record.key: each for each in found}.values())
+
+
+def _details(admin: Admin, records: Iterator[journal.EffectRecord]) -> list[EffectDetail]:
+    return [detail for record in records if (detail := admin.effect(record.key))]

@@ -1,0 +1,172 @@
+"""The forms with which an operator handles an incident, without a browser."""
+
+import html
+import re
+import threading
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+import journal
+from journal import App
+from journal.admin import Admin
+from tests.integration.ui.support import mounted
+from tests.support.incident import Collector
+from tests.support.mailer import BY
+
+BULK = "bulk?action=retry&label=customer%3Dann"
+PAUSE = "pause?kind=effect&name=charge"
+SCHEDULE = "schedule?name=nightly"
+
+
+class Form:
+    """The first form of a page that changes something, filled in as a browser would."""
+
+    def __init__(self, client: httpx.Client, path: str, **chosen: str) -> None:
+        self._client = client
+        self.page = client.get(path).raise_for_status()
+        target, body = re.findall(r'method="post" action="([^"]+)"(.*?)</form>', self.page.text, re.DOTALL)[0]
+        self.url = self.page.url.join(html.unescape(target))
+        self.choices = re.findall(r'type="radio" name="action" value="([^"]+)"', body)
+        self.data = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', body), reason="ticket 12", **chosen)
+
+    def send(self, **options: Any) -> httpx.Response:
+        return self._client.post(self.url, **{"data": self.data, "follow_redirects": True, **options})
+
+
+def effect_page(job_id: str) -> str:
+    return f'effect?key=["collect",1,"{job_id}","charge"]'
+
+
+def test_bulk_form_applies_only_to_the_jobs_of_its_preview(collector: Collector) -> None:
+    collector.park("a", "b", "c")
+    collector.park("other", customer="ben")
+    with mounted(collector.app, allow_writes=True) as client:
+        form = Form(client, BULK)
+        collector.admin.cancel("collect", "c", **BY)
+        collector.park("later")
+
+        answer = " ".join(form.send().text.split())
+        assert "Retried 2 jobs. Skipped 1 job that changed after the preview." in answer
+        collector.app.recover()
+        assert form.send().status_code == 409
+    assert collector.charges == ["a", "b"]
+
+
+def test_each_form_acts_once_and_only_for_its_own_writable_site(collector: Collector) -> None:
+    collector.duplicate("twice")
+    collector.park("a")
+    j = collector.app.journal
+    with mounted(j, allow_writes=True) as client, mounted(j) as reader:
+        for path in (BULK, effect_page("twice"), PAUSE, PAUSE, SCHEDULE):
+            form, head = Form(client, path), j.head()
+            assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
+            assert form.send(data=form.data | {"reason": " "}).status_code == 400
+            assert form.send(data=form.data | {"action": "erase"}).status_code == 400
+            assert reader.post(form.url.copy_with(port=reader.base_url.port), data=form.data).status_code == 403
+            assert 'method="post"' not in reader.get(path).text
+            assert j.head() == head, path
+
+            assert 'role="status"' in form.send().raise_for_status().text
+            collector.clock.advance(1)
+            head, repeated = j.head(), form.send()
+            assert (repeated.status_code, j.head()) == (409, head), path
+    status = collector.admin.status()
+    assert (status.parked, status.duplicates, status.pauses, status.pending) == (0, 0, [], 2)
+
+
+@pytest.mark.parametrize(
+    "query", ["label=ann", "customer=ann", "status=stuck", "group=1", "parent=a", "label=a%3D1&label=customer%3Dann"]
+)
+def test_malformed_filter_is_explained_and_changes_nothing(tmp_path: Path, query: str) -> None:
+    collector = Collector(tmp_path)
+    collector.submit("a")
+    with collector.app.journal as j, mounted(j, allow_writes=True) as client:
+        head = j.head()
+        data = {"action": "cancel", "reason": "x", "position": head, "count": 1}
+        answers = [client.get(f"jobs?{query}"), client.post(f"bulk?action=cancel&{query}", data=data)]
+
+        assert ([answer.status_code for answer in answers], j.head()) == ([400, 400], head)
+        assert query.partition("=")[0] in answers[1].text.partition('id="message"')[2]
+
+
+def test_diverged_job_shows_both_calls_and_accepts_the_change(collector: Collector) -> None:
+    collector.diverge("a")
+    with mounted(collector.app, allow_writes=True) as client:
+        form = Form(client, "job?handler=collect&id=a", action="accept-changes")
+        assert re.search("Recorded, but not reached.*charge.*New.*debit", form.page.text, re.DOTALL)
+        form.send().raise_for_status()
+    collector.app.recover()
+    assert collector.statuses() == {"a": "completed"}
+
+
+def test_job_is_offered_only_the_actions_that_apply(collector: Collector) -> None:
+    collector.due, collector.failure = ["child"], TimeoutError
+    collector.nightly.submit(datetime.now(UTC), id="tonight")
+    collector.app.recover()
+    with mounted(collector.app, allow_writes=True) as client:
+        assert Form(client, "job?handler=collect&id=child").choices == ["retry", "cancel"]
+        assert "Retry all" not in client.get("jobs?status=parked").text
+        parent = Form(client, "job?handler=nightly&id=tonight", action="cancel")
+        assert parent.choices == ["cancel", "cancel-all"]
+        parent.send().raise_for_status()
+
+        parent = Form(client, "job?handler=nightly&id=tonight", action="cancel-all")
+        assert parent.choices == ["cancel-all"]
+        assert 'method="post"' not in parent.send().raise_for_status().text
+    assert collector.statuses() == {"child": "cancelled"}
+
+
+def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path) -> None:
+    app, started, release = App(tmp_path), threading.Event(), threading.Event()
+
+    @app.effect(key=lambda name: name)
+    def send(name: str) -> str:
+        if name == "running":
+            started.set()
+            release.wait(60)
+        return "x" * 70_000
+
+    with app.journal, mounted(app, allow_writes=True) as client:
+        with pytest.raises(journal.EffectUnresolvedError):
+            send("too large")
+        app.handler(name="work")(send).submit("running", id="a")
+        with app.worker():
+            try:
+                started.wait(60)
+                forms = [Form(client, f'effect?key=["send","{name}"]') for name in ("running", "too large")]
+                assert "1 of 8 slots in use" in client.get("workers").text
+                assert "The oldest running call is" in client.get("").text
+            finally:
+                release.set()
+
+    assert [form.choices for form in forms] == [["accepted", "uncertain"]] * 2
+    assert "is in flight in process" in forms[0].page.text
+    assert "an attempt succeeded" in forms[1].page.text
+
+
+def test_restore_is_reviewed_and_confirmed(collector: Collector, tmp_path: Path) -> None:
+    collector.submit("a", "b")
+    collector.app.journal.backup(tmp_path / "copy")
+    with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
+        assert "Review and confirm the restore" in client.get("").text
+        form = Form(client, "restore")
+        assert ("2 unfinished jobs" in form.page.text, "charge, debit" in form.page.text) == (True, True)
+        assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
+        assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
+        assert Admin(j).status().restore_unconfirmed
+
+        assert "The restore was confirmed" in form.send().text
+        assert not Admin(j).status().needs_operator
+
+
+def test_search_finds_a_label_by_its_value(collector: Collector) -> None:
+    collector.submit("in-1", customer="cus_7")
+    collector.submit("in-2", customer="cus_8")
+    with mounted(collector.app) as client:
+        for text in ("cus_7", "customer=cus_7", "in-1"):
+            found = client.get("search", params={"q": text}).text
+            assert ("id=in-1" in found, "id=in-2" in found) == (True, False), text
