@@ -52,6 +52,13 @@ _STATUS_METRICS: Final = {
     "journal_backlog_age_seconds": (("handler",), "How long the oldest pending or overdue job has waited."),
     "journal_outbox_age_seconds": ((), "How long the oldest outbox entry has waited."),
     "journal_workers": (("handler",), "Running background workers."),
+    "journal_jobs_overdue": ((), "Jobs that are past a run_timeout or cancelled, and still in a call."),
+    "journal_oldest_call_age_seconds": ((), "How long the oldest running attempt of an effect has taken."),
+    "journal_limit_saturated": (("limit",), "1 if jobs are in line for the limit or it has no room, otherwise 0."),
+    "journal_limit_waiting_jobs": (("limit",), "Jobs in line for the limit."),
+    "journal_schedule_late_seconds": (("schedule",), "How long the next tick has been due."),
+    "journal_pause_age_seconds": (("kind", "name"), "How long the handler or effect has been paused."),
+    "journal_known_duplicates": ((), "Effects that are known to have run twice, until they are acknowledged."),
 }
 """Gauges that are never cached, with their labels after `path` and their help text."""
 
@@ -115,6 +122,17 @@ def _families() -> list[CounterMetricFamily | GaugeMetricFamily]:
 def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
     yield "journal_needs_operator", [], int(status.needs_operator)
     yield "journal_outbox_age_seconds", [], status.outbox_seconds
+    yield "journal_jobs_overdue", [], status.overdue
+    yield "journal_known_duplicates", [], status.duplicates
+    started_at = status.oldest_call.started_at if status.oldest_call else status.at
+    yield "journal_oldest_call_age_seconds", [], max(status.at - started_at, 0) / 1e9
+    for limit in {each.name: each for each in status.limits}.values():  # A held function may have a limit's name.
+        yield "journal_limit_saturated", [limit.name], int(limit.is_saturated)
+        yield "journal_limit_waiting_jobs", [limit.name], limit.waiting
+    for schedule in status.schedules:
+        yield "journal_schedule_late_seconds", [schedule.name], schedule.late_seconds
+    for pause in status.pauses:
+        yield "journal_pause_age_seconds", [pause.kind, pause.name], max(status.at - pause.at, 0) / 1e9
     for cause in ("uncertain", "stalled"):
         yield "journal_effects_needing_attention", [cause], getattr(status, cause)
     for handler in status.handlers:

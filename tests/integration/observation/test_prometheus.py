@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import importlib
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -14,8 +15,10 @@ from prometheus_client.openmetrics import exposition, parser
 import journal
 from journal import AsyncJournal, EffectFailedError, NotPerformed
 from journal.contrib.prometheus import JournalCollector
+from tests.conftest import ROOT
 from tests.support.cli import run
-from tests.support.mailer import Mailer
+from tests.support.incident import Collector, handler_of
+from tests.support.mailer import BY, Mailer
 from tests.support.postgres import connect
 
 # These functions are untyped.
@@ -60,6 +63,9 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "steps": 1,
         "outbox_age_seconds": 0,
         "needs_operator": 1,
+        "jobs_overdue": 0,
+        "known_duplicates": 0,
+        "oldest_call_age_seconds": 0,
     }
 
 
@@ -181,3 +187,35 @@ def test_metrics_show_the_age_of_the_outbox(postgres_url: str) -> None:
         assert "outbox has entries but no worker" in run("status", postgres_url).stdout
         mailer.recover()
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 0
+
+
+def test_metrics_show_an_incident(collector: Collector) -> None:
+    app, registry = collector.app, CollectorRegistry()
+    send = app.effect(name="send", limit=app.limit("mail", rate=(1, 86_400)))(lambda: None)
+    handler_of(app, name="notify")(lambda order: send()).submit_all([("1", 1), ("2", 2)])
+    collector.duplicate("a")
+    collector.admin.pause("effect", "charge", **BY)
+    registry.register(JournalCollector(app.journal))
+
+    def value(metric: str, /, **labels: str) -> float | None:
+        return registry.get_sample_value(f"journal_{metric}", {"path": app.journal.path, **labels})
+
+    def take_an_hour() -> float | None:
+        collector.clock.advance(3_600)
+        return value("oldest_call_age_seconds")
+
+    assert app.journal.run_effect("slow", take_an_hour) == 3_600
+    assert (value("limit_saturated", limit="mail"), value("limit_waiting_jobs", limit="mail")) == (1, 1)
+    assert value("schedule_late_seconds", schedule="nightly") == 5
+    assert value("pause_age_seconds", kind="effect", name="charge") == 3_600
+    assert value("known_duplicates") == 1
+
+
+def test_reference_and_alert_rules_name_the_metrics_that_exist() -> None:
+    with journal.open(":memory:") as j:
+        names = {family.name for family in JournalCollector(j).describe()}
+    reference, guide = (ROOT / "docs" / page for page in ("reference/metrics.md", "how-to/observe.md"))
+
+    documented = re.findall(r"`(journal_\w+?)(?:_total)?`", reference.read_text(encoding="utf-8"))
+    rules = re.findall(r"expr: .*?(journal_\w+)", guide.read_text(encoding="utf-8"))
+    assert set(rules) < set(documented) == names
