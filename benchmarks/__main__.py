@@ -19,7 +19,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
     parser.add_argument("--seconds", type=float, help="time to spend on the rounds of each table")
     parser.add_argument(
-        "--only", default="", metavar="REGEX", help="run only the matching parts of cpu, logs, jobs and flow"
+        "--only", default="", metavar="REGEX", help="run only the matching parts of cpu, logs, jobs, flow and backlog"
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")

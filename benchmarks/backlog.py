@@ -4,6 +4,7 @@ Most jobs are written in bulk as copies of a real one. A copy has the job's stat
 """
 
 import multiprocessing
+import re
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -11,35 +12,60 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from statistics import median
+from typing import Any
+from unittest import mock
 
 import psutil
 from msgspec.structs import replace
 
-from benchmarks import measure
+from benchmarks import measure, servers
+from benchmarks.fleet import server_cpu_seconds
 from benchmarks.jobs import SLEEP_SECONDS, Service
 from benchmarks.workloads import THREADS
 from journal._core.jobs.reading import JobName, find_job, handler_cursor_key, read_calls
 from journal._job_keys import key_of
-from journal._records import PRECEDING, CursorRow
+from journal._records import PRECEDING, CursorRow, LabelRecord
+from journal._runtime.handle import import_postgres
 from journal._store import Write, encode
 from journal.admin import Admin
+from tests.support import postgres
 
 BATCH = 5_000
 REAL_JOBS = 10
+JOBS_PER_CUSTOMER = 10
+PARKED_JOBS = 60
+"""More than one page. They precede the finished jobs, so that a list has to skip those."""
 PAGES = (
     "/",
     "/jobs",
     "/jobs?status=parked",
+    "/jobs?label=customer=cus-70",
+    "/jobs?label=shop=main",
+    "/jobs?prefix=ship-000070",
+    "/jobs?prefix=ship-",
+    "/jobs?error=uncertain",
     "/job?handler=fulfil&id=real-fail-0",
+    "/bulk?action=cancel&status=parked",
+    "/bulk?action=cancel&label=customer=cus-70",
     "/effects",
     '/effect?key=["fulfil",1,"real-fail-0","charge"]',
+    "/handlers",
+    "/pause?kind=effect&name=charge",
+    "/limits",
+    "/schedules",
+    "/schedule?name=nightly",
+    "/workers",
+    "/restore",
     "/search?q=real-fail-0",
+    "/search?q=cus-70",
 )
 
 
-def build(path: Path, **counts: int) -> None:
-    """Create a journal with a number of jobs for each order of `Service`."""
+def build(path: Path | str, *, has_labels: bool = False, **counts: int) -> None:
+    """Create a journal with a number of jobs for each order of `Service`. `has_labels` also adds a schedule."""
     service = Service(path)
+    if has_labels:
+        service.app.schedule("0 2 1 1 *", name="nightly")(lambda _at: None)
     with service.app.journal as j:
         store, run_steps = j._store, j._run  # noqa: SLF001 - running a million jobs would take too long
         for order, count in counts.items():
@@ -50,11 +76,15 @@ def build(path: Path, **counts: int) -> None:
             claim = store.read_log(model.previous - 1, 1)[0].record
             timers = [row.record for row in read_calls(store, model) if row.record.kind == "wait"]
             for start in range(REAL_JOBS, count, BATCH):
-                records = []
+                records: list[Any] = []
                 for op in j.append_all("orders", [(f"{order}-{n:07}", order) for n in range(start, count)[:BATCH]]):
                     at = time.time_ns()
                     own = {"op_id": op.op_id, "operation": op.position, "submitted_at": at, "at": at}
                     job = replace(model, **own, previous=PRECEDING if timers else 0)
+                    if has_labels:
+                        labels = (("customer", f"cus-{op.sequence // JOBS_PER_CUSTOMER}"), ("shop", "main"))
+                        records.append(LabelRecord("fulfil", "orders", 1, op.op_id, at, 0, labels))
+                        job = replace(job, labels=labels)
                     if timers:  # A job without an earlier record would not look for its timer.
                         records += [replace(timers[0], job=key_of(job)), replace(claim, **own)]
                     records.append(job)
@@ -64,7 +94,7 @@ def build(path: Path, **counts: int) -> None:
 
 def _check_copies(path: Path) -> None:
     """Raise `AssertionError` unless copied jobs pass `verify` and resume when their timers expire."""
-    build(path, sleep=20, fail=20, ship=20)
+    build(path, has_labels=True, sleep=20, fail=20, ship=20)
     with closing(Service(path, clock=lambda: time.time_ns() + SLEEP_SECONDS * 10**9).app) as app:
         found = list(app.journal.verify()), app.recover().completed, Admin(app.journal).status().parked
     if found != ([], 20, 20):
@@ -113,42 +143,71 @@ def _worker_rows(processes: ProcessPoolExecutor, options: measure.Options) -> li
     ]
 
 
-def _page_rows(options: measure.Options) -> list[list[str]]:
-    def cpu_ms(query: Callable[[], object]) -> float:
-        return 1000 * measure.cpu_seconds(lambda: (1, query))
+def _queries(stack: ExitStack, places: list[Any]) -> dict[str, list[Callable[[], object]]]:
+    """Return a function for `status` and for each page, on each of the journals."""
+    journals = [stack.enter_context(Service(place).app.journal) for place in places]
+    queries: dict[str, list[Callable[[], object]]] = {"status": [Admin(j).status for j in journals]}
+    if measure.installed_version("starlette"):
+        from starlette.testclient import TestClient
 
+        from journal.ui import create_app
+
+        sites = [create_app(j, authorize=lambda _request: "benchmark", allow_writes=True) for j in journals]
+        clients = [stack.enter_context(TestClient(site, "http://localhost")) for site in sites]
+        for page in PAGES:
+            for client in clients:
+                client.get(page).raise_for_status()
+            queries[page] = [partial(client.get, page) for client in clients]
+    return queries
+
+
+def _cpu_ms(query: Callable[[], object], cluster: postgres.Cluster | None, calls: int) -> float:
+    """Return the CPU time of one call, in this process and in the server, whose clock ticks only every 10 ms."""
+
+    def now() -> float:
+        return time.process_time() + (server_cpu_seconds(cluster) if cluster else 0)
+
+    overhead = -now() + now()
+    started = now()
+    for _ in range(calls):
+        query()
+    return 1000 * (now() - started - overhead) / calls
+
+
+def _round_trips(query: Callable[[], object]) -> int:
+    client = import_postgres("client").Client
+    with mock.patch.object(client, "execute", autospec=True, side_effect=client.execute) as execute:
+        query()
+    return int(execute.call_count)
+
+
+def _print_pages(options: measure.Options, count: int, cluster: postgres.Cluster | None = None) -> None:
+    places: list[Any] = [options.disk / "few", options.disk / "many"]
+    if cluster:
+        places = [postgres.with_schema(cluster.url, name) for name in ("few", "many")]
+    for place, finished in zip(places, (1_000, count), strict=True):
+        build(place, has_labels=True, fail=PARKED_JOBS, ship=finished)
+    for statement in ("VACUUM ANALYZE", "CHECKPOINT") if cluster else ():  # Do not measure the background work.
+        postgres.sql(places[0], statement)
+    rows = []
     with ExitStack() as stack:
-        journals = [stack.enter_context(Service(options.disk / name).app.journal) for name in ("few", "many")]
-        queries: dict[str, list[Callable[[], object]]] = {"status": [Admin(j).status for j in journals]}
-        if measure.installed_version("starlette"):
-            from starlette.testclient import TestClient
-
-            from journal.ui import create_app
-
-            sites = [create_app(j, authorize=lambda _request: "benchmark") for j in journals]
-            clients = [stack.enter_context(TestClient(site, "http://localhost")) for site in sites]
-            for page in PAGES:
-                for client in clients:
-                    client.get(page).raise_for_status()
-                queries[page] = [partial(client.get, page) for client in clients]
-        rows = []
-        for name, pair in queries.items():
-            few, many = measure.in_rounds(
-                {query: partial(cpu_ms, query) for query in pair}, options.duration(3) / len(queries)
-            ).values()
+        for name, pair in _queries(stack, places).items():
+            cases = {query: partial(_cpu_ms, query, cluster, 1 if options.quick else 10) for query in pair}
+            few, many = measure.in_rounds(cases, options.duration(6 if cluster else 1)).values()
             rows.append(_row(f"`{name}`", few, many, partial(measure.at_most, target=2)))
-        return rows
+            if cluster:
+                rows[-1].append(" and ".join(str(_round_trips(query)) for query in pair))
+    where = "On PostgreSQL, including the server's CPU time." if cluster else "On LMDB."
+    measure.print_table(
+        f"CPU time in ms of `Admin.status` and of each page of the web interface, by the number of finished jobs. {where}",
+        ["Query", "1,000", f"{count:,}", *measure.RATIO_COLUMNS, *(["Round trips"] if cluster else [])],
+        rows,
+    )
 
 
-def run(options: measure.Options) -> None:
-    """Build the large journals in parallel, and compare each with a small one."""
-    count = 2_000 if options.quick else 1_000_000
+def _print_worker(options: measure.Options, count: int) -> None:
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as processes:
-        suspended = processes.submit(build, options.disk / "suspended", sleep=count, fail=count // 100)
-        _check_copies(options.disk / "check")
-        build(options.disk / "few", ship=1_000, fail=REAL_JOBS)
-        build(options.disk / "many", ship=count, fail=REAL_JOBS)
-        suspended.result()
+        processes.submit(build, options.disk / "suspended", sleep=count, fail=count // 100).result()
         measure.print_table(
             f"A worker in a new process, on LMDB with a warm page cache. {measure.flush_time(options.disk)}",
             [
@@ -159,8 +218,16 @@ def run(options: measure.Options) -> None:
             ],
             _worker_rows(processes, options),
         )
-    measure.print_table(
-        "CPU time in ms of `Admin.status` and of each page of the web interface, by the number of finished jobs.",
-        ["Query", "1,000", f"{count:,}", *measure.RATIO_COLUMNS],
-        _page_rows(options),
-    )
+
+
+def run(options: measure.Options) -> None:
+    """Compare large journals with small ones. The parts are `worker`, `pages-lmdb` and `pages-postgres`."""
+    count = 2_000 if options.quick else 1_000_000
+    _check_copies(options.disk / "check")
+    if re.search(options.only, "worker"):
+        _print_worker(options, count)
+    if re.search(options.only, "pages-lmdb"):
+        _print_pages(options, count)
+    if re.search(options.only, "pages-postgres") and postgres.programs() and measure.installed_version("psycopg"):
+        with servers.primary(options.disk) as cluster:
+            _print_pages(options, count, cluster)

@@ -47,12 +47,12 @@ class Fleet:
             _ask(processes[1:], "open", system, location, job, concurrency)
             if isinstance(place, Cluster):
                 sql(location, "ANALYZE")
-            server_cpu = _server_cpu(place)
+            server_cpu = server_cpu_seconds(place)
             _tell(processes, "start")
             first, started = self._wait_for(1, workers)
             last, ended = self._wait_for(count, workers)
             _listen(processes)
-            cpu = sum(_ask(processes, "cpu")) + _server_cpu(place) - server_cpu
+            cpu = sum(_ask(processes, "cpu")) + server_cpu_seconds(place) - server_cpu
             _ask(processes, "close")
         return Drain(max(last - first, 1) / max(ended - started, 1e-3), cpu / count)
 
@@ -60,9 +60,9 @@ class Fleet:
         """Return the server's CPU time for one commit of 64 writes of jobs."""
         with new_location(cluster) as location:
             _ask(self._processes[:1], "commit_jobs", location, 0)
-            before = _server_cpu(cluster)
+            before = server_cpu_seconds(cluster)
             _ask(self._processes[:1], "commit_jobs", location, commits)
-            return (_server_cpu(cluster) - before) / commits
+            return (server_cpu_seconds(cluster) - before) / commits
 
     def cpu_of_replay(self, place: Cluster | Path, calls: int) -> float:
         """Return a worker's CPU time for replaying one of a job's recorded effects."""
@@ -124,7 +124,7 @@ def new_location(place: Cluster | Path) -> Iterator[str]:
     sql(place.url, f"DROP DATABASE {name} WITH (FORCE)")
 
 
-def _server_cpu(place: Cluster | Path) -> float:
+def server_cpu_seconds(place: Cluster | Path) -> float:
     """Return the CPU time of all processes of a server so far, including those that have ended."""
     if isinstance(place, Path):
         return 0

@@ -31,7 +31,7 @@ TARGETS = {1: 2, THREADS: 8}
 class Service:
     """An app whose jobs run three effects and return their start time. The orders `sleep` and `fail` suspend the job."""
 
-    def __init__(self, path: Path, **options: Any) -> None:
+    def __init__(self, path: Path | str, **options: Any) -> None:
         quiet = logging.getLogger(__name__)
         quiet.setLevel(logging.ERROR)
         self.app = app = App(path, concurrency=THREADS, logger=quiet, **options)
