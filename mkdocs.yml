@@ -97,6 +97,7 @@ nav:
       - production/stores.md
       - production/security.md
       - production/operate.md
+      - production/incidents.md
       - production/ui.md
       - production/observe.md
       - production/back-up.md
