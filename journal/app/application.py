@@ -699,7 +699,7 @@ class App:
         - `missing`: The effect is accepted, but the recipient has no record of it.
         - `duplicated`: The recipient has several records of it.
         - `unknown`: The recipient has a record that the journal did not send.
-        - `found`: The effect is uncertain or failed, but the recipient has a record of it.
+        - `found`: The effect is uncertain, failed or interrupted, but the recipient has a record of it.
 
         Attempts within `grace` of either bound are ignored, so let consecutive periods overlap. Nothing is written.
         The call reads all calls in the journal, and keeps the recipients' records of the period in memory.

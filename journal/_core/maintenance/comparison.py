@@ -10,7 +10,7 @@ import msgspec
 
 from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import decode_key
-from journal._core.effects.ledger import idempotency_key
+from journal._core.effects.ledger import idempotency_key, phase_of
 from journal._core.effects.reading import read_events
 from journal._core.jobs import reading
 from journal._records import CallRecord, EffectEntry
@@ -62,18 +62,18 @@ def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecor
         yield from zip(page, reading.read_effects(reader, [call.key for call in page]), strict=True)
 
 
-def _judge(reader: Reader, state: Row[EffectEntry], count: int, since: int, until: int, grace: int) -> str | None:
+def _judge(source: Store, state: Row[EffectEntry], count: int, since: int, until: int, grace: int) -> str | None:
     """Return the kind of the finding for an effect of which the recipient has `count` records, if there is one."""
     entry = state.record
     if count > 1:
         kind = "duplicated"
-    elif count == 1 and entry.phase in (records.UNCERTAIN, records.FAILED):
+    elif count == 1 and entry.phase not in (records.ACCEPTED, records.CLEARED) and not _is_running(source, entry):
         kind = "found"
     elif count == 0 and entry.phase is records.ACCEPTED and entry.at >= since:
         kind = "missing"
     else:
         return None
-    attempts = _attempts(read_events(reader, state))
+    attempts = _attempts(read_events(source, state))
     if kind == "missing":
         if entry.guarantee is records.AT_MOST_ONCE:  # Its earlier attempts did not happen.
             attempts = attempts[-1:]
@@ -83,10 +83,14 @@ def _judge(reader: Reader, state: Row[EffectEntry], count: int, since: int, unti
     return None if is_near_bound else kind
 
 
+def _is_running(source: Store, entry: EffectEntry) -> bool:
+    return entry.phase is records.INTENT and reading.is_alive(source, entry.owner)
+
+
 def _attempts(events: list[Row[EffectEntry]]) -> list[tuple[int, int]]:
     """Return the start of each attempt and the time of the event that ended it. `events` has the newest first."""
     attempts: list[tuple[int, int]] = []
-    ended_at = store.TIME_MAX
+    ended_at = events[0].record.at
     for row in events:
         if row.record.phase is records.CLEARED and attempts:
             break
@@ -99,10 +103,11 @@ def _attempts(events: list[Row[EffectEntry]]) -> list[tuple[int, int]]:
 def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[EffectEntry], proofs: list[Any]) -> Finding:
     key = decode_key(call.key)
     listed = ", ".join(map(repr, proofs))
+    outcome = "has no outcome" if phase_of(state) == "intent" else f"is {phase_of(state)}"
     problems = {
         "missing": "is accepted, but the recipient has no record of it",
         "duplicated": f"happened {len(proofs)} times: {listed}",
-        "found": f"is {state.record.phase.label}, but the recipient has {listed}; resolve it as accepted",
+        "found": f"{outcome}, but the recipient has {listed}; resolve it as accepted",
     }
     (job,) = reader.get([keys.JOBS + call.job])
     return Finding(

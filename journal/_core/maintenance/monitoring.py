@@ -31,7 +31,6 @@ from journal._records import (
     UNCERTAIN,
     UNFINISHED,
     VIA_RECONCILE,
-    VIA_RUN,
     CallRecord,
     EffectEntry,
     JobRecord,
@@ -74,15 +73,26 @@ def needing_attention(store: Store) -> Iterator[Row]:
     """Yield the state of each uncertain or stalled effect."""
     blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
     retried = {job.effect for job in blocked if job.status == "waiting"}
-    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted"}
+    # An outage leaves many of these. No other job calls them, so their callers need not be read.
+    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted" and _has_own_effect(job)}
     is_alive = cache(partial(job_reading.is_alive, store))
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
-        if entry.key in exhausted and entry.via is VIA_RUN and entry.phase is FAILED and not is_open(state):
-            continue  # Its parked job reports it. An outage leaves many of these, so save their reads.
-        is_active = entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner))
-        if entry.phase is UNCERTAIN or (not is_active and is_stalled(store, state)):
+        if entry.phase is UNCERTAIN:
+            is_needed = True
+        elif entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner)):
+            is_needed = False
+        elif entry.key in exhausted:
+            is_needed = is_open(state)
+        else:
+            is_needed = is_stalled(store, state)
+        if is_needed:
             yield state
+
+
+def _has_own_effect(job: JobRecord) -> bool:
+    """Return whether the key of the effect that blocks a job is in the job's own scope."""
+    return has_prefix(job.effect or b"", encode_prefix((job.handler, job.epoch, job.op_id)))
 
 
 def is_stalled(reader: Reader, state: Row) -> bool:

@@ -83,6 +83,20 @@ def test_audit_finds_each_kind_and_changes_nothing(bank: Bank) -> None:
     assert (findings[0].handler, bank.app.journal.head()) == ("bill", head)
 
 
+def test_effect_without_an_outcome_is_found_unless_it_is_running(bank: Bank) -> None:
+    def take_long() -> list[str]:
+        bank.records.append((bank.now(), journal.current_attempt().idempotency_key, "slow"))
+        bank.clock.advance(600)
+        return [f"{kind} {key}" for kind, key in bank.audit()]
+
+    with pytest.raises(journal.EffectUnresolvedError):
+        bank.pay("unanswered-1")
+    slow = bank.app.effect(name="slow", key=lambda: 1)(take_long)
+    slow.audit(bank.statement)
+
+    assert slow() == ["found ('pay', 'unanswered-1')"]
+
+
 def test_effect_that_several_jobs_share_is_reported_once(bank: Bank) -> None:
     bank.run("dropped-1")
     bank.run("dropped-1")
