@@ -15,10 +15,15 @@ A customer that was not added makes each charge fail. To use the service's own `
 import hmac
 import json
 import os
+import subprocess
+import sys
 import time
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Self
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Self
+from unittest import mock
 from zoneinfo import ZoneInfo
 
 import httpx
@@ -28,6 +33,13 @@ from docs.examples.billing import providers
 from tests.support.examples import TIMEOUT_SECONDS, Example, SharedClock
 
 BERLIN = ZoneInfo("Europe/Berlin")
+_AUDIT = """
+import os, sys, audit, journal.cli
+now = int(sys.argv[1])
+sys.argv[1:] = "audit --app audit:app --since 365d --json".split()
+with audit.app.override(os.environ["JOURNAL_URL"], clock=lambda: now):
+    journal.cli.main()
+"""
 
 
 class Billing(Example):
@@ -51,6 +63,8 @@ class Billing(Example):
 
     def __enter__(self) -> Self:
         providers.create_tables(self.engine)
+        localstripe_time = SimpleNamespace(time=lambda: self.clock() / 1e9)  # An audit compares the times of both.
+        self.enter_context(mock.patch.object(vars(providers)["resources"], "time", localstripe_time))
         return super().__enter__()
 
     def add_customer(self, name: str, card: str) -> None:
@@ -86,6 +100,31 @@ class Billing(Example):
         now = int(time.time())
         signature = hmac.new(providers.WEBHOOK_SECRET.encode(), f"{now}.{body}".encode(), "sha256").hexdigest()
         self.post("/stripe", content=body, headers={"Stripe-Signature": f"t={now},v1={signature}"})
+
+    def charge_by_hand(self, name: str, key: str) -> None:
+        """Charge a customer at the provider, without the service."""
+        data = {
+            "customer": f"cus_{name}",
+            "amount": 1200,
+            "currency": "eur",
+            "metadata[invoice]": "?",
+            "metadata[key]": key,
+        }
+        url, auth = f"{self.environment['STRIPE_URL']}/v1/charges", (self.environment["STRIPE_KEY"], "")
+        httpx.post(url, data=data, auth=auth, verify=False, timeout=TIMEOUT_SECONDS).raise_for_status()
+
+    def audit(self) -> list[dict[str, Any]]:
+        """Let the grace period pass, and return the findings of `journal audit` for the last year."""
+        self.advance(timedelta(minutes=2))
+        directory = str(Path(providers.__file__).parent)
+        environment = os.environ | self.environment
+        environment["PYTHONPATH"] = os.pathsep.join([directory, environment["PYTHONPATH"]])
+        done = subprocess.run(
+            [sys.executable, "-c", _AUDIT, str(self.clock())], env=environment, capture_output=True, check=False
+        )
+        findings = list(map(json.loads, done.stdout.splitlines()))
+        assert (done.returncode, b"Traceback" in done.stderr) == (bool(findings), False), done.stderr.decode()
+        return findings
 
     def payments(self) -> dict[str, int]:
         """Return how often the database has marked each invoice as paid."""

@@ -73,7 +73,7 @@ def try_card(invoice: Invoice, number: int) -> bool:
     return True
 
 
-@app.handler
+@app.handler(labels=lambda invoice: {"customer": invoice.customer})
 def collect(invoice: Invoice) -> bool:
     if not (is_paid := try_card(invoice, 1)):
         dun.submit(invoice, id=invoice.id)

@@ -1,6 +1,7 @@
 """Start the providers and the billing service, and bill three invoices: `python run.py [PORT]`."""
 
 import os
+import shlex
 import sys
 from datetime import UTC, datetime
 
@@ -23,5 +24,6 @@ if __name__ == "__main__":
         nightly.submit(datetime.now(UTC), id=f"by-hand-{os.getpid()}")
         app.close()
 
-        print(f"export STRIPE_URL={environment['STRIPE_URL']}", flush=True)
+        names = ["DATABASE_URL", *environment]
+        print("export", *(f"{name}={shlex.quote(os.environ[name])}" for name in names), flush=True)
         uvicorn.run("billing:api", port=port, workers=2, timeout_worker_healthcheck=60)

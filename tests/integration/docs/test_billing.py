@@ -4,6 +4,7 @@ import itertools
 import os
 import random
 import re
+import shlex
 import subprocess
 import sys
 from collections import Counter
@@ -14,6 +15,9 @@ from pathlib import Path
 import httpx
 import pytest
 
+from docs.examples.billing import providers as fakes
+from journal import Uncertain
+from journal.admin import Admin
 from tests.conftest import ROOT
 from tests.support.billing import BERLIN, Billing
 from tests.support.examples import EVENTS, Kill
@@ -76,6 +80,36 @@ def test_failing_providers_cause_no_duplicate(billing: Billing) -> None:
     assert {job.status for job in billing.app.jobs()} == {"completed"}
 
 
+def test_audit_finds_one_planted_case_of_each_kind(billing: Billing) -> None:
+    for name in ("ann", "ben"):
+        billing.add_customer(name, "good")
+    billing.add_invoices([("good", "ann"), ("dropped", "ann"), ("doubled", "ann")])
+    billing.start_night()
+    billing.wait_until_idle()
+    billing.add_invoices([("unanswered", "ben")])
+    billing.providers.charge_fault, billing.providers.lookup_fault = "lose-response", "refuse"
+    billing.start_night()
+    billing.wait_until_idle()
+    billing.providers.charge_fault = None
+    key = ("collect", 1, "unanswered", "charge", 1)
+    Admin(billing.app.journal).resolve(key, Uncertain(), actor="ann", reason="no answer")
+    billing.wait_until_idle()
+    billing.providers.lookup_fault = None
+
+    store = vars(fakes)["resources"].store  # Importing localstripe directly would warn.
+    charges = {item.metadata["invoice"]: item for item in list(store.values()) if item.object == "charge"}
+    del store[f"charge:{charges['dropped'].id}"]
+    billing.charge_by_hand("ann", charges["doubled"].metadata["key"])
+    billing.charge_by_hand("ann", "from-another-system")
+
+    assert sorted((finding["kind"], finding.get("id")) for finding in billing.audit()) == [
+        ("duplicated", "doubled"),
+        ("found", "unanswered"),
+        ("missing", "dropped"),
+        ("unknown", None),
+    ]
+
+
 def test_invoices_survive_kills(new_cluster: Callable[..., Cluster]) -> None:
     rng, url = random.Random(27), new_cluster().url
     # Each customer has three invoices. A "late" customer gets a good card after the first try.
@@ -129,6 +163,7 @@ def test_invoices_survive_kills(new_cluster: Callable[..., Cluster]) -> None:
         assert {summary} < missing < uncertain <= expected
         assert found > 0
         assert {job.status for job in billing.app.jobs()} == {"completed"}
+        assert billing.audit() == []
 
 
 def test_one_command_starts_the_service(tmp_path: Path) -> None:
@@ -139,11 +174,16 @@ def test_one_command_starts_the_service(tmp_path: Path) -> None:
     ) as process:
         try:
             assert process.stdout is not None
-            url = next(found[1] for line in process.stdout if (found := re.match(r"export STRIPE_URL=(.*)", line)))
+            export = next(found[1] for line in process.stdout if (found := re.match(r"export (.*)", line)))
+            exported = dict(pair.split("=", 1) for pair in shlex.split(export))
+            url = exported["STRIPE_URL"]
             assert any("2 of 3 invoices were paid at once" in line for line in process.stdout)
             update = {"default_source": "card_ben_good"}
             httpx.post(f"{url}/v1/customers/cus_ben", data=update, auth=("sk_test_billing", "")).raise_for_status()
             assert any("mail-stored Invoice 3 is paid" in line for line in process.stdout)
+            audit = [sys.executable, "-m", "journal", "audit", "--app", "audit:app", "--since", "25h"]
+            environment |= exported | {"PYTHONPATH": os.pathsep.join([str(EXAMPLE), environment["PYTHONPATH"]])}
+            assert subprocess.check_output(audit, cwd=tmp_path, env=environment) == b"no differences found\n"
         finally:
             process.terminate()
             process.communicate()
