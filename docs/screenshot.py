@@ -38,23 +38,23 @@ class Order:
 
 
 def fill(app: journal.App, clock: ManualClock) -> None:
-    """Simulate an hour of orders, with a few failures."""
+    """Simulate an hour of orders, with a few lost mails and an outage of the payment provider at the end."""
     rng = random.Random(5)  # noqa: S311 - reproducible sample data
 
     @app.effect(not_performed=ConnectionError, retry=journal.Retry(attempts=2))
     def charge(order: Order) -> str:
         clock.advance(rng.uniform(0.2, 0.9))
-        if order.number == 1171:
+        if order.number >= 1176:
             raise ConnectionError("payments.example.com refused the connection")
         return f"ch_{rng.randrange(16**8):08x}"
 
     @app.effect(on_uncertain="continue")
     def send_receipt(order: Order) -> None:
         clock.advance(rng.uniform(0.3, 1.5))
-        if order.number in (1142, 1188):
+        if order.number in (1142, 1163):
             raise TimeoutError("the mail server did not answer")
 
-    @app.handler("orders")
+    @app.handler("orders", labels=lambda order: {"email": order.email})
     def fulfil(order: Order) -> None:
         charge(order)
         send_receipt(order)
@@ -65,6 +65,8 @@ def fill(app: journal.App, clock: ManualClock) -> None:
         email = f"{rng.choice(('ana', 'ben', 'chiara', 'dev', 'emeka'))}@example.org"
         fulfil.submit(Order(number, email, rng.randrange(900, 20_000, 50)), id=f"order-{number}")
         app.recover()
+    clock.advance(5)
+    app.recover()
 
 
 def write_payment_history(path: pathlib.Path) -> None:
@@ -121,8 +123,8 @@ def main() -> None:
         fill(app, clock)
         with (
             app.worker(),
-            serve(create_app(app, authorize=lambda _request: "ana")) as url,
-            browser.new_page(viewport={"width": 1100, "height": 806}) as page,
+            serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
+            browser.new_page(viewport={"width": 1200, "height": 830}) as page,
         ):
             page.goto(url)
             page.screenshot(path=OUTPUT / "ui.png")
