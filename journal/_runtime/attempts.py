@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from journal._codec.keys import decode_key
+from journal._core.effects import ledger
 from journal._records import EffectEntry
 from journal._runtime.singleflight import RunningAttempt, current_scope, enclosing_calls
 from journal._runtime.threads import LoopWakeup
-from journal._store import digest
 from journal.errors import StoredKey, mark_misuse
 from recovery.retry import Duration, to_seconds
 
@@ -138,7 +138,7 @@ def current_attempt() -> Attempt:
     if attempt is None:
         raise RuntimeError("current_attempt() works only inside an effect's run or reconcile")
     entry = attempt.entry
-    idempotency_key = digest(attempt.journal_id.encode() + entry.key).hex()
+    idempotency_key = ledger.idempotency_key(attempt.journal_id, entry.key)
     return Attempt(decode_key(entry.key), entry.attempts, entry.not_after or None, idempotency_key, attempt.deadline)
 
 

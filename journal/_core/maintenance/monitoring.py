@@ -1,31 +1,27 @@
-"""The queries behind `Admin`. Except for `timeline`, none reads more than a bounded number of finished jobs."""
+"""The details of jobs and effects, and the effects that need an operator."""
 
 from __future__ import annotations
 
-import contextlib
-import heapq
-from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from itertools import chain, islice
+from operator import attrgetter
 from typing import Any, Final
 
 from journal import _job_keys as keys
+from journal._admin_values import Call, Duplicate, EffectDetail, JobDetail, Traceback
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._core.effects import reading as effect_reading
 from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
 from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
-from journal._core.jobs.pauses import read_pauses
-from journal._core.jobs.reading import JobName, find_job, info_of, read_handlers
-from journal._core.log import outbox
-from journal._core.log.reading import envelopes
+from journal._core.jobs.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
-from journal._job_keys import EVENTS, FINISH_TIMES, JOBS, status_prefix
+from journal._job_keys import EVENTS, JOBS, Topic
 from journal._records import (
     ERASED,
     FAILED,
@@ -36,206 +32,67 @@ from journal._records import (
     UNFINISHED,
     VIA_RECONCILE,
     CallRecord,
-    HandlerRow,
+    EffectEntry,
     JobRecord,
+    OperationRecord,
+    PrunedRecord,
 )
 from journal._store import (
     EFFECTS,
     OPEN,
-    OUTBOX,
-    PAGE_RECORDS,
-    REFUSED,
     STEPS,
     STREAMS,
-    TIME_MAX,
     UNRESOLVED,
     Reader,
     Row,
     Store,
     checked,
     identity_key,
-    pack_u64,
-    prefix_end,
-    read_restored,
     scan_all,
-    scan_valid,
     shorten,
     superseded,
 )
-from journal.errors import JobNotFoundError
-from journal.values import (
-    Activity,
-    EffectDetail,
-    HandlerStatus,
-    JobDetail,
-    JobPage,
-    LogEntry,
-    Pause,
-    Status,
-    WorkerInfo,
-)
+from journal.values import LogEntry
 
-ACTIVITY_JOBS_MAX: Final = 1_000
-"""`activity` reads at most this many finished jobs, and this many operations of each stream."""
+_AWAITED_JOBS_MAX: Final = 20
+"""The maximum number of jobs shown for one wait. `wait_all` may have any number of sources."""
 _CALLERS_MAX: Final = 20
 """The maximum number of jobs shown for one effect. Any number of jobs may share a key."""
-
-
-def status(store: Any, now: int) -> Status:
-    """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
-    head, restored = store.head(), read_restored(store)
-    listed = job_reading.read_workers(store).values()
-    workers = [WorkerInfo(w.host, w.pid, w.started_at, w.concurrency, w.handlers) for w in listed]
-    handlers = _handler_statuses(store, read_handlers(store), now)
-    counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
-    phases = [state.record.phase for state in _needing_attention(store)]
-    is_unconfirmed = restored is not None and not restored.confirmed_at
-    ages = [(now - outbox.entry_of(row).at) / 1e9 for row in islice(_recorded(store, OUTBOX, 1, 0), 1)]
-    duplicates = sum(1 for _ in late_successes.read_duplicates(store))
-    pauses = [Pause(p.kind, p.name, p.at, p.actor, p.note) for p in read_pauses(store) if p.state == "paused"]
-    refused = store.count(REFUSED)
-    return Status(
-        at=now,
-        head=head,
-        needs_operator=bool(counts["parked"] or phases or duplicates or refused or is_unconfirmed),
-        backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
-        uncertain=phases.count(UNCERTAIN),
-        stalled=len(phases) - phases.count(UNCERTAIN),
-        outbox=store.count(OUTBOX),
-        outbox_seconds=max([0.0, *ages]),
-        refused=refused,
-        restore_unconfirmed=is_unconfirmed,
-        handlers=handlers,
-        workers=workers,
-        overdue=sum(len(worker.overdue) for worker in listed),
-        duplicates=duplicates,
-        pauses=pauses,
-        **counts,
-    )
-
-
-def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:
-    due_since = dict.fromkeys(handlers, now)
-    for job in chain(_first_ready(store), _overdue_timers(store, now)):
-        due_since[job.handler] = min(due_since.get(job.handler, now), job.ready_at or job.due_at or job.at)
-    return [_handler_status(store, name, saved, due_since[name], now) for name, saved in handlers.items()]
-
-
-def _first_ready(reader: Reader) -> Iterator[JobRecord]:
-    """Yield the first job of each lane."""
-    start = keys.READY
-    while rows := job_reading.first_rows(reader, keys.READY, 1, start):
-        yield rows[0].record
-        start = prefix_end(keys.lane_prefix(rows[0].record))
-
-
-def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
-    """Yield the jobs whose deadlines passed first, and that no worker has made ready."""
-    rows = islice(scan_valid(reader, keys.TIMERS, keys.TIMERS + pack_u64(max(now, 0))), PAGE_RECORDS)
-    return (row.record for row in rows if isinstance(row.record, JobRecord) and row.record.status == "waiting")
-
-
-def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
-    counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
-    times = [due_since]
-    times += [
-        row.record.ready_at or row.record.at
-        for row in islice(_recorded(store, status_prefix("pending", name), 1, 0), 1)
-    ]
-    if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:
-        # Beyond the first page, a job counts as pending until a worker has seen its delay.
-        delayed = sum(job.status == "waiting" for job in first)
-        counts["waiting"] += delayed
-        counts["pending"] += _count_unrecorded(store, first) - delayed
-        times += [job.due_at or job.submitted_at for job in first]
-    return HandlerStatus(name, saved.stream, backlog_seconds=(now - min(times)) / 1e9, **counts)
-
-
-def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
-    """Return the number of a handler's jobs that have no record, given the first page of them."""
-    if len(first) < PAGE_RECORDS:
-        return len(first)
-    job = first[-1]
-    (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
-    later = read_stream(reader, job.stream)[1] - operation.record.sequence if operation else 0
-    for status in STATUSES:
-        later -= sum(1 for _ in _recorded(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1))
-    return len(first) + max(later, 0)
-
-
-def _recorded(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[Row]:
-    return scan_valid(reader, prefix + pack_u64(start), prefix_end(prefix), page)
-
-
-def _backlog(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row]:
-    return job_reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
-
-
-def job_page(reader: Reader, *, handler: Any, status: Any, op_id: str | None, after: Any, limit: Any) -> JobPage:
-    """Return one page of the jobs that match the filters. See `Admin.jobs`."""
-    check_int(limit, "limit", 1)
-    if status not in (None, *STATUSES):
-        raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
-    position, separator, last_name = str(after or f"{reader.head() + 1}:").partition(":")
-    if not (position.isdecimal() and separator and int(position) < 1 << 62):
-        raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
-    handlers = read_handlers(reader) if handler is None else {handler: job_reading.find_handler(reader, handler)}
-    statuses = [status] if status else STATUSES
-    sources: list[Any] = []
-    for name, saved in handlers.items():
-        end = int(position) + (name < last_name)
-        if op_id is not None:
-            with contextlib.suppress(JobNotFoundError):
-                row = find_job(reader, JobName(name, op_id))
-                sources.append([row] if row.record.status in statuses and row.record.operation < end else [])
-            continue
-        reads = [partial(_recorded, reader, status_prefix(each, name)) for each in statuses]
-        sources += [_newest_first(read, end, limit + 1) for read in reads]
-        if "pending" in statuses or "waiting" in statuses:
-            backlog = _newest_first(partial(_backlog, reader, name, saved.stream), end, limit + 1)
-            sources.append(row for row in backlog if row.record.status in statuses)
-    merged = heapq.merge(*sources, key=lambda row: (row.record.operation, row.record.handler), reverse=True)
-    jobs = [info_of(row) for row in islice(merged, limit + 1)]
-    following = f"{jobs[-2].operation_position}:{jobs[-2].handler}" if len(jobs) > limit else None
-    return JobPage(jobs[:limit], following)
-
-
-def _newest_first(read: Callable[[int, int], Iterator[Row]], end: int, page: int) -> Iterator[Row]:
-    """Yield the jobs whose operations precede position `end`, newest first.
-
-    `read(page, start)` scans only forwards, so this reverses ranges of positions that have fewer than `page` jobs.
-    """
-    width = end
-    while end:
-        start = max(0, end - width)
-        rows = [row for row in islice(read(page, start), page) if row.record.operation < end]
-        if len(rows) == page:  # The window may hold more. Estimate the width of one that fits.
-            width = min(width // 2, rows[-1].record.operation - rows[0].record.operation)
-        else:
-            yield from reversed(rows)
-            end, width = start, width * (2 if rows else 8)
 
 
 def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit: Any) -> list[EffectDetail]:
     """Return the effects that need an operator. See `Admin.attention`."""
     limit = None if limit is None else check_int(limit, "limit", 1)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
-    states = sorted(_needing_attention(store), key=lambda state: state.record.key)
-    found = (
-        _effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start)
-    )
+    states = sorted(needing_attention(store), key=lambda state: state.record.key)
+    found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
     return list(islice((effect for effect in found if name in (None, effect.name)), limit))
 
 
-def _needing_attention(store: Store) -> Iterator[Row]:
-    blocked = checked(scan_all(store, keys.WAITERS + keys.Topic.RESOLUTION))
-    retried = {row.record.effect for row in blocked if row.record.status == "waiting"}
+def needing_attention(store: Store) -> Iterator[Row]:
+    """Yield the state of each uncertain or stalled effect."""
+    blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
+    retried = {job.effect for job in blocked if job.status == "waiting"}
+    # An outage leaves many of these. No other job calls them, so their callers need not be read.
+    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted" and _has_own_effect(job)}
     is_alive = cache(partial(job_reading.is_alive, store))
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
-        is_active = entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner))
-        if entry.phase is UNCERTAIN or (not is_active and is_stalled(store, state)):
+        if entry.phase is UNCERTAIN:
+            is_needed = True
+        elif entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner)):
+            is_needed = False
+        elif entry.key in exhausted:
+            is_needed = is_open(state)
+        else:
+            is_needed = is_stalled(store, state)
+        if is_needed:
             yield state
+
+
+def _has_own_effect(job: JobRecord) -> bool:
+    """Return whether the key of the effect that blocks a job is in the job's own scope."""
+    return has_prefix(job.effect or b"", encode_prefix((job.handler, job.epoch, job.op_id)))
 
 
 def is_stalled(reader: Reader, state: Row) -> bool:
@@ -262,45 +119,138 @@ def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list
     return [row.record for row in newest_first(rows)], list(filter(None, jobs))
 
 
-def effect(reader: Reader, key: Any) -> EffectDetail | None:
+def effect(store: Store, key: Any) -> EffectDetail | None:
     """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
-    state = read_state(reader, encode_key(key))
-    return _effect_detail(reader, state) if state and record_of(state) else None
+    state = read_state(store, encode_key(key))
+    return effect_detail(store, state) if state and record_of(state) else None
 
 
-def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
+def effect_detail(store: Store, state: Row) -> EffectDetail:
+    """Return the details of the effect whose last event is `state`."""
     record: Any = record_of(state)
-    calls, jobs = _callers(reader, state.record.key)
+    calls, jobs = _callers(store, state.record.key)
     position = jobs[0].record.operation if jobs else state.record.operation
-    position = position or _operation_in_key(reader, state.record.key)
-    operation = reader.read_log(position - 1, 1)[0].record if position else None
+    operation: Any = _read_operation(store, position or _operation_in_key(store, state.record.key))
     is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
     return EffectDetail(
         record=record,
         name=calls[0].name if calls else None,
         arguments=next((decode_json(call.arguments) for call in calls if call.arguments), None),
         jobs=list(map(info_of, jobs)),
-        stream=operation and operation.stream,
-        op_id=operation and operation.op_id,
-        operation=operation and decode_json(operation.payload or b"null"),
+        stream=operation and operation.record.stream,
+        op_id=operation and operation.record.op_id,
+        operation=operation and decode_json(operation.record.payload or b"null"),
         can_resend=record.phase != "accepted" and (is_held or any(map(is_resendable, calls))),
         is_resend_due=any(is_resend_due(call, state) for call in calls),
+        worker=_worker_of(store, state.record, jobs),
     )
 
 
-def job_detail(reader: Reader, job: Row) -> JobDetail:
+def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
+    """Return the operation at a position, unless that is 0 or the operation was deleted."""
+    rows = reader.read_log(position - 1, 1) if position else []
+    return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
+
+
+def _worker_of(store: Store, entry: EffectEntry, jobs: list[Row[JobRecord]]) -> str | None:
+    owner = store.owner_status(entry.owner) if entry.phase is INTENT else None
+    if owner is None:
+        return None
+    named = (job.record.worker for job in jobs if job.record.owner == entry.owner)
+    return next(named, None) or f"{owner.host or 'localhost'}:{owner.pid}"
+
+
+def duplicates(store: Store) -> list[Duplicate]:
+    """Return the known duplicates, oldest first. See `Admin.duplicates`."""
+    pairs = sorted(late_successes.read_duplicates(store), key=lambda pair: pair[0].position)
+    return [
+        Duplicate(
+            effect=effect_detail(store, state),
+            attempt=late.record.attempts,
+            at=late.record.at,
+            proof=decode_json(late.record.proof or b"null"),
+            position=late.position,
+        )
+        for late, state in pairs
+    ]
+
+
+def effect_tracebacks(reader: Reader, key: Any) -> list[Traceback]:
+    """Return the failed attempts and lookups of an effect. See `Admin.tracebacks`."""
+    calls = islice(job_reading.read_callers(reader, "effect", encode_key(key)), _CALLERS_MAX)
+    return _tracebacks(version for call in calls for version in read_versions(reader, call))
+
+
+def _tracebacks(rows: Iterable[Row]) -> list[Traceback]:
+    """Return the tracebacks in all versions of some jobs and calls, oldest first."""
+    records = {row.position: row.record for row in rows if getattr(row.record, "traceback", None)}
+    found = []
+    for position, record in sorted(records.items()):
+        if isinstance(record, CallRecord):
+            found.append(Traceback(record.at, record.kind, record.name, record.error, record.traceback or ""))
+        elif superseded(position, record) not in records:  # A job keeps its traceback when its retry becomes due.
+            found.append(Traceback(record.at, "handler", record.handler, record.error, record.traceback))
+    return found
+
+
+def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
-    (operation,) = checked(reader.read_log(job.record.operation - 1, 1))
-    rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + keys.key_of(job.record))]
+    job, key = row.record, keys.key_of(row.record)
+    operation = _read_operation(store, job.operation)
+    rows: list[Row] = [*filter(None, [operation]), *read_versions(store, row), *scan_all(store, EVENTS + key)]
+    calls = sorted(job_reading.read_calls(store, job), key=attrgetter("position"))
     effects = []
-    for call in sorted(job_reading.read_calls(reader, job.record), key=lambda row: row.position):
-        outcomes = read_outcomes(reader, call.record.kind, call.record.key)
-        rows += read_versions(reader, call) + outcomes
+    for call in calls:
+        outcomes = read_outcomes(store, call.record.kind, call.record.key)
+        rows += read_versions(store, call) + outcomes
         if call.record.kind == "effect" and outcomes and record_of(outcomes[0]):
-            effects.append(_effect_detail(reader, outcomes[0]))
-    timeline = [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
-    payload = operation.record.payload
-    return JobDetail(info_of(job), decode_json(payload or b"null"), job.record.result == ERASED, effects, timeline)
+            effects.append(effect_detail(store, outcomes[0]))
+    by_id = {(call.record.kind, call.record.key): call.record for call in calls}
+    gather = by_id.get(("wait", job.gather or b""))
+    topics = gather.sources if gather else keys.topics_of(job)
+    children = Counter(child.record.status for child in job_reading.children_of(store, key))
+    missing_call, new_call = _diverging_calls(job, by_id)
+    return JobDetail(
+        job=info_of(row),
+        operation=decode_json(operation.record.payload or b"null") if operation else None,
+        is_erased=job.result == ERASED,
+        effects=effects,
+        timeline=[log_entry(each) for each in sorted(rows, key=attrgetter("position"))],
+        tracebacks=_tracebacks(rows),
+        children={status: children[status] for status in STATUSES if children[status]},
+        awaited_jobs=list(map(info_of, _awaited_jobs(store, job, topics))),
+        awaited_events=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
+        missing_call=missing_call,
+        new_call=new_call,
+    )
+
+
+def _awaited_jobs(reader: Reader, job: JobRecord, topics: Iterable[bytes]) -> list[Row[JobRecord]]:
+    if keys.is_behind(job):
+        return list(filter(None, reader.get([keys.GROUP_HEADS + keys.name_key(job.handler) + (job.order or b"")])))
+    recorded = job_reading.get_all(reader, [JOBS + topic[1:] for topic in topics if topic.startswith(Topic.JOB)])
+    rows = (row or _find_unrecorded(reader, key[1:]) for key, row in recorded.items())
+    return list(islice((row for row in rows if row and row.record.status in UNFINISHED), _AWAITED_JOBS_MAX))
+
+
+def _find_unrecorded(reader: Reader, key: bytes) -> Row[JobRecord] | None:
+    handler, position = keys.split_job_key(key)
+    operation = _read_operation(reader, position)
+    names = [job_reading.JobName(handler, operation.record.op_id, operation.record.epoch)] if operation else []
+    return next(iter(job_reading.find_jobs(reader, names)), None)
+
+
+def _diverging_calls(job: JobRecord, calls: dict[Any, CallRecord]) -> tuple[Call | None, Call | None]:
+    """Return the recorded call that a `diverged` job did not reach, and the new call."""
+    change = job.divergence
+    if change is None:
+        return None, None
+    old = calls[change.missing_kind, change.missing_key]
+    missing = Call(old.kind, old.name, decode_key(old.key), decode_json(old.arguments or b"null"))
+    if change.new_kind is None:
+        return missing, None
+    arguments = decode_json(change.new_arguments or b"null")
+    return missing, Call(change.new_kind, change.new_name, decode_key(change.new_key), arguments)
 
 
 def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
@@ -341,10 +291,13 @@ def _operation_in_key(reader: Reader, encoded_key: bytes) -> int:
 
 
 def read_versions(reader: Reader, row: Row) -> list[Row]:
-    """Read a record and those that it superseded, newest first."""
+    """Read a record and those that it superseded, newest first. The list ends before one that was deleted."""
     rows = [row] if row.position else []
     while rows and (position := superseded(rows[-1].position, rows[-1].record)):
-        rows += checked(reader.read_log(position - 1, 1))
+        (earlier,) = checked(reader.read_log(position - 1, 1))
+        if isinstance(earlier.record, PrunedRecord):
+            break
+        rows.append(earlier)
     return rows
 
 
@@ -353,42 +306,9 @@ def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
     state = read_effect(reader, encoded_key) if kind == "effect" else None
-    return (
-        effect_reading.read_events(reader, state) + effect_reading.read_late_events(reader, encoded_key)
-        if state
-        else []
-    )
-
-
-def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
-    """Return `points` samples of the activity in the last `span` nanoseconds. See `Admin.activity`."""
-    start, handlers = now - span, read_handlers(store)
-    rows = scan_valid(store, FINISH_TIMES, FINISH_TIMES + pack_u64(TIME_MAX - max(start, 0)))
-    finished = [row.record for row in islice(rows, ACTIVITY_JOBS_MAX)]
-    submitted = [_submission_times(store, saved, start) for saved in handlers.values()]
-    for times in (*submitted, [job.at for job in finished]):
-        if len(times) >= ACTIVITY_JOBS_MAX:
-            start = max(start, min(times))
-    width = max(1, (now - start) // points)
-    events = [("submitted", at) for at in chain(*submitted)]
-    events += [(job.status, job.at) for job in finished if job.handler in handlers]
-    counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
-    current = _handler_statuses(store, handlers, now)
-    unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
-    for age in range(points):
-        added, completed, cancelled = (counts[kind, age] for kind in ("submitted", "completed", "cancelled"))
-        series.append(Activity(now - (age + 1) * width, now - age * width, added, completed, cancelled, unfinished))
-        unfinished = max(0, unfinished - added + completed + cancelled)
-    return series[::-1]
-
-
-def _submission_times(reader: Reader, handler: HandlerRow, since: int) -> list[int]:
-    """Return the times of a handler's latest operations. A binary search finds the first of them."""
-    epoch, sequence = read_stream(reader, handler.stream)
-
-    def is_recent(after: int) -> bool:
-        first = next(envelopes(reader, handler.stream, after, 1), None)
-        return first is None or (first.at > since and first.sequence > sequence - ACTIVITY_JOBS_MAX)
-
-    after = bisect_left(range(reader.head()), True, lo=max(handler.start, epoch.start), key=is_recent)
-    return [each.at for each in islice(envelopes(reader, handler.stream, after), ACTIVITY_JOBS_MAX)]
+    if state is None:
+        return []
+    rows = effect_reading.read_events(reader, state)
+    for late in effect_reading.read_late_events(reader, encoded_key):
+        rows += read_versions(reader, late)
+    return rows
