@@ -168,6 +168,9 @@ class SpaceClass(IntEnum):
     """The write frees space, or is needed before space can be freed, such as advancing a cursor."""
 
 
+KeyRange = tuple[bytes, bytes]
+"""The first key of a range, and the key after its last."""
+
 Basis = set[tuple[int, bytes]]
 """The states of the log that unconfirmed reads saw, each as the head and its digest. See `Store.unconfirmed`."""
 
@@ -265,6 +268,18 @@ class Reader(Protocol):
 
     def read_log(self, after: int, limit: int) -> list[Row]:
         """Return the next records, corrupt ones included. Only an empty list marks the end."""
+
+    def locate(self, ranges: Sequence[KeyRange], limit: int) -> list[dict[bytes, int]]:
+        """Return the positions of the first `limit` rows of each range, by key in order. No record is read.
+
+        Raise `CorruptRecordError` if one of the rows may be corrupt.
+        """
+
+    def read_records(self, positions: Sequence[int]) -> list[Row]:
+        """Return the record at each of some sorted positions of the log, or the pruned record that covers it.
+
+        The list may end early, but has at least one row. Corrupt records are included.
+        """
 
     def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
         """Return the next operations of one stream, or of all streams.
@@ -417,6 +432,11 @@ def prefix_end(prefix: bytes) -> bytes:
     """Return the smallest key that is greater than all keys that start with `prefix`."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1])
+
+
+def key_range(key: bytes) -> KeyRange:
+    """Return the range that holds only one key."""
+    return key, key + b"\x00"
 
 
 def scan_all(reader: Reader, prefix: bytes) -> Iterator[Row]:

@@ -68,6 +68,14 @@ class MemoryStore:
         with self._snapshot():
             return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
 
+    def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
+        with self._snapshot():
+            return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
+
+    def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
+        with self._snapshot():
+            return [_store.Row(b"", *next(self._records(position - 1))) for position in positions]
+
     def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
         for index in range(after, len(self._log)):
             if self._log[index] is not None:

@@ -270,6 +270,25 @@ def test_pruned_records_merge_up_to_a_tombstone_or_the_last_record(store: Store,
     assert store.get([PRUNED + bytes(16)]) == [Row(PRUNED + bytes(16), 4, PrunedRecord(2, 6, bytes(16)))]
 
 
+def test_read_records_returns_the_run_that_covers_a_pruned_position(store: Store) -> None:
+    add_steps(store, 7)
+    commit(store, prune(store, 2, 3, 4))
+
+    rows = store.read_records([1, 2, 4, 7])
+
+    assert rows == [*store.read_log(0, 2), *store.read_log(3, 1), *store.read_log(6, 1)]
+    assert [row.position for row in rows] == [1, 4, 4, 7]
+
+
+def test_locate_returns_the_first_positions_of_each_range(store: Store) -> None:
+    commit(store, Write(records=[StepRecord(b"\x01" + name, 5, b"1") for name in (b"b", b"a2", b"a1", b"a3")]))
+    a, b, c = (STEPS + b"\x01" + name for name in (b"a", b"b", b"c"))
+
+    found = store.locate([(b, c), (c, c + b"\x00"), (a, b)], 2)
+
+    assert [list(rows.items()) for rows in found] == [[(b, 1)], [], [(a + b"1", 3), (a + b"2", 2)]]
+
+
 def test_outdated_rewrites_leave_a_run_intact(store: Store) -> None:
     add_steps(store, 7)
     commit(store, prune(store, 4, tombstone=4))

@@ -102,10 +102,33 @@ class Snapshot(msgspec.Struct):
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
         page = self.log(after, limit)
-        return [
-            _store.Row(b"", position, problem=record) if isinstance(record, str) else _store.Row(b"", position, record)
-            for position, record in zip(page, lmdb_format.decode_records(page.values()), strict=True)
-        ]
+        return _log_rows(page, page.values())
+
+    def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
+        """Return the positions of the first rows of each range."""
+        found = []
+        for start, end in ranges:
+            items = self.rows(start, end, limit)
+            if not all(value for _, value in items):
+                raise _corrupt_row(start)
+            found.append({key: lmdb_format.from_bytes(value[:8]) for key, value in items})
+        return found
+
+    def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
+        """Return the records at the first of some positions."""
+        found: list[int] = []
+        values: list[bytes | str] = []
+        size = 0
+        for position in positions:
+            key = lmdb_format.log_key(position)
+            value = self.txn.get(key, b"")
+            page = {position: value} if lmdb_format.is_valid(key, value) else self.log(position - 1, 1)
+            found += page
+            values += page.values()
+            size += len(value)
+            if size >= _store.PAGE_BYTES_MAX:
+                break
+        return _log_rows(found, values)
 
     def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         """Return the next operations of one stream, or of all streams."""
@@ -360,6 +383,13 @@ class Snapshot(msgspec.Struct):
             if row.position >= position and self.last_operation(stream, position) == position:
                 return stream
         return None
+
+
+def _log_rows(positions: Iterable[int], values: Iterable[bytes | str]) -> list[_store.Row]:
+    return [
+        _store.Row(b"", position, problem=record) if isinstance(record, str) else _store.Row(b"", position, record)
+        for position, record in zip(positions, lmdb_format.decode_records(values), strict=True)
+    ]
 
 
 def _checked_row(key: bytes, position: int, record: LogRecord | str) -> _store.Row:

@@ -127,6 +127,14 @@ class LmdbStore:
         """Return the next records."""
         return self._read(Snapshot.read_log, after, limit)
 
+    def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
+        """Return the positions of the first rows of each range."""
+        return self._read(Snapshot.locate, ranges, limit)
+
+    def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
+        """Return the records at the first of some positions."""
+        return self._read(Snapshot.read_records, positions)
+
     def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
         """Return the next operations."""
         return self._read(Snapshot.read_operations, stream, after, limit)

@@ -15,17 +15,19 @@ import msgspec
 from journal._records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, describe
-from journal._storage.postgres.reader import KeyRange, key_range, rows_for
+from journal._storage.postgres.reader import rows_for
 from journal._storage.rewrites import RewritePlan
 from journal._store import (
     STREAMS,
     Conflict,
+    KeyRange,
     Receipt,
     SpaceClass,
     Write,
     chained_fields,
     encode,
     index_keys,
+    key_range,
     pack_u64,
 )
 from journal.errors import CorruptRecordError

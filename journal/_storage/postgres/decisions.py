@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from journal._storage.postgres.format import unpack
-from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader
+from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.session import ServerSession
-from journal._store import Decision, Pending
+from journal._store import Decision, KeyRange, Pending
 
 _PREFETCH_DECISIONS_MAX: Final = 64
 """Bounds the size of a reply, to which each decision can add a page."""

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from journal._records import PrunedRecord
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, load_row
-from journal._store import MISSING, PAGE_BYTES_MAX, STREAMS, OperationPage, Row, operation_json, prefix_end
+from journal._store import (
+    MISSING,
+    PAGE_BYTES_MAX,
+    STREAMS,
+    KeyRange,
+    OperationPage,
+    Row,
+    key_range,
+    operation_json,
+    prefix_end,
+)
 from journal.errors import CorruptRecordError
-
-KeyRange = tuple[bytes, bytes]
-"""The first key of a range, and the key after its last."""
 
 _BIGINT_MAX: Final = 2**63 - 1
 
@@ -45,6 +53,27 @@ class QueryReader:
             rows.append(row)
             after = row.position
         return rows[:limit]
+
+    def locate(self, ranges: Sequence[KeyRange], limit: int) -> list[dict[bytes, int]]:
+        if not ranges:
+            return []
+        starts, ends = zip(*ranges, strict=True)
+        found: list[dict[bytes, int]] = [{} for _ in ranges]
+        for number, key, position in self.fetch(encode_query("locate", keys=starts + ends, count=limit), ranges):
+            found[number - 1][key] = position
+        return found
+
+    def read_records(self, positions: Sequence[int]) -> list[Row]:
+        page = list(map(load_row, self.fetch(encode_query("records", positions=positions), [(b"", b"\xff")])))
+        ends = [row.position for row in page]
+        rows = []
+        for position in positions:
+            if position > ends[-1]:
+                break
+            row = page[bisect_left(ends, position)]
+            first = row.record.first if isinstance(row.record, PrunedRecord) else row.position
+            rows.append(row if first <= position else Row(b"", position, problem=MISSING))
+        return rows
 
     def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
         if stream is None:
@@ -84,11 +113,6 @@ def rows_for(keys: Iterable[bytes], found: list[PackedRow]) -> list[Row | None]:
             raise CorruptRecordError(row.position, row.problem)
         rows[row.key] = row
     return list(map(rows.get, keys))
-
-
-def key_range(key: bytes) -> KeyRange:
-    """Return the range that holds only one key."""
-    return key, key + b"\x00"
 
 
 def encode_query(

@@ -11,10 +11,10 @@ import msgspec
 from journal._storage.postgres.binary import pack_bigint, to_array
 from journal._storage.postgres.client import LOCAL_SETTINGS, Connection
 from journal._storage.postgres.format import from_hex, log_columns, unpack
-from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader, encode_query
+from journal._storage.postgres.reader import HEAD_QUERY, QueryReader, encode_query
 from journal._storage.postgres.session import READ_UNCONFIRMED, ServerSession, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
-from journal._store import INDEX_TABLES, Row, digest, pack_u64, scan_all
+from journal._store import INDEX_TABLES, KeyRange, Row, digest, pack_u64, scan_all
 from journal.values import Finding
 
 

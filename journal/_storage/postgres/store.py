@@ -17,14 +17,14 @@ from journal._storage.postgres import owners
 from journal._storage.postgres.binary import to_array, to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client, StatementError
 from journal._storage.postgres.format import to_literal, unpack
-from journal._storage.postgres.reader import HEAD_QUERY, KeyRange, QueryReader
+from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
 from journal._storage.postgres.session import MANAGE, READ, ServerSession
 from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
-from journal._store import Basis, OwnerStatus, Pending, Reader, prefix_end, read_restored
+from journal._store import Basis, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
 from journal.errors import JournalError, JournalUnavailableError
 from journal.values import Finding
 

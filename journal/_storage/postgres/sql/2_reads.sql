@@ -69,6 +69,21 @@ BEGIN
                     FROM :schema.map WHERE key >= q.low AND key < q.high ORDER BY key LIMIT q.count
                 ) AS page (key, size)
             ) AS sized WHERE bytes_before < q.bytes));
+    WHEN 'locate' THEN
+        -- The keys are the starts of the ranges, followed by their ends.
+        RETURN (
+            SELECT :schema.pack_list(count(*)::integer, string_agg(
+                E'\\x93'::bytea || :schema.pack(number) || :schema.pack(key) || :schema.pack(position),
+                '' ORDER BY number, key))
+            FROM unnest(q.keys[:cardinality(q.keys) / 2], q.keys[cardinality(q.keys) / 2 + 1:])
+                WITH ORDINALITY AS wanted (low, high, number),
+                LATERAL (
+                    SELECT key, position FROM :schema.map WHERE key >= low AND key < high ORDER BY key LIMIT q.count
+                ) AS found);
+    WHEN 'records' THEN
+        positions := ARRAY(
+            SELECT (SELECT position FROM :schema.log WHERE position >= wanted ORDER BY position LIMIT 1)
+            FROM unnest(q.positions) AS wanted);
     WHEN 'log' THEN
         positions := ARRAY(
             SELECT position FROM :schema.log WHERE position > q.position ORDER BY position LIMIT q.count);
