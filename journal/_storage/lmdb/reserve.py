@@ -23,7 +23,9 @@ from journal._store import SpaceClass
 OUTCOME_BYTES: Final = 256 * 1024
 """Space reserved for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""
 CLEANUP_BYTES: Final = 128 * 1024
-"""Reserved for the smallest step of compaction or pruning."""
+"""Reserved for the smallest step of compaction, pruning or retention."""
+CLEANUP_EXTRA_BYTES_MAX: Final = 4 * 1024 * 1024
+"""A step copies more pages in a larger tree, so 1/32 of the file is reserved for it too, up to this size."""
 STEP_BYTES: Final = 256 * 1024
 """How far the file is extended in advance, so that commits share a system call. Large files use up to 8 times this."""
 RETRY_BYTES: Final = 64 * 1024
@@ -66,6 +68,8 @@ class Reserve:
         """
         space_class, page_bytes, pages = min(batch.writers), self._page_bytes, info["last_pgno"] + 1
         required, taken = _REQUIRED_BYTES[space_class], 0
+        if required:
+            required += min(pages * page_bytes // 32, CLEANUP_EXTRA_BYTES_MAX)
         for size in batch.large:
             taken += (size + 16) // page_bytes + 1
         if batch.outcome_bytes:
