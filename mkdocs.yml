@@ -99,6 +99,7 @@ nav:
       - production/operate.md
       - production/ui.md
       - production/observe.md
+      - production/retention.md
       - production/back-up.md
       - production/storage-errors.md
       - production/performance.md

@@ -11,7 +11,7 @@ from typing import Final, assert_never
 
 from journal import _records as records
 from journal._packing import DIGEST_BYTES, TIME_MAX, digest, encode, pack_u64
-from journal._records import ERASED, FINISHED, CallRecord, JobRecord, LimitRecord
+from journal._records import FINISHED, CallRecord, JobRecord, LimitRecord
 
 WAITERS: Final = b"\x22"  # topic + rank + job -> JobRecord
 READY: Final = b"\x23"  # lane + priority + due time + operation -> JobRecord that a worker may claim
@@ -24,7 +24,7 @@ JOBS: Final = b"\x29"  # job -> its last JobRecord
 CLAIMS: Final = b"\x2a"  # job -> JobRecord, while it has an owner
 FINISH_TIMES: Final = b"\x2b"  # TIME_MAX minus the time + job -> JobRecord; the most recently finished job is first
 CALLS: Final = b"\x2c"  # job + digest of kind and key -> CallRecord
-CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect, step or watch
+CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect, step, watch or enqueue
 GROUP_HEADS: Final = b"\x31"  # handler + order -> the first JobRecord of that group in ORDER_GROUPS
 SUBMISSIONS: Final = b"\x32"  # digest of stream, epoch and op_id -> SubmissionRecord
 CHILDREN: Final = b"\x33"  # parent job + time + number + digest -> SubmissionRecord
@@ -37,6 +37,10 @@ LIMITS: Final = b"\x39"  # count -> LimitRecord, while the count is in use
 HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds a slot
 SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
 ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
+EXPIRY: Final = b"\x3d"  # the three indexes below, which only retention reads
+DIRECT_CALLS: Final = EXPIRY + b"c"  # TIME_MAX minus the time + digest of kind and key -> CallRecord without a job
+MARKERS: Final = EXPIRY + b"m"  # stream + job -> JobRecord with `is_expired`
+TOMBSTONES: Final = EXPIRY + b"t"  # TIME_MAX minus the first one's time + digest of its key -> TombstoneRecord
 
 JOB_TABLES: Final = {
     WAITERS: "waiters",
@@ -63,6 +67,7 @@ JOB_TABLES: Final = {
     HOLDERS: "holders",
     SATURATED: "saturated",
     ISOLATED: "isolated",
+    EXPIRY: "expiry",
 }
 
 PRIORITY_MAX: Final = (1 << 63) - 1
@@ -289,12 +294,15 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
     key = operation + handler
     is_finished = job.status in FINISHED
     yield JOBS + key
+    if job.is_expired:
+        yield MARKERS + name_key(job.stream) + key
+        return
     yield JOB_STATUSES + name_key(job.status) + handler + operation
     if job.owner:
         yield CLAIMS + key
     if job.is_isolated:
         yield ISOLATED
-    if is_finished and job.result != ERASED:
+    if is_finished:
         yield FINISH_TIMES + pack_u64(TIME_MAX - job.at) + key
 
     if is_ready(job):
@@ -332,10 +340,13 @@ def _call_keys(call: CallRecord) -> Iterator[bytes]:
     callee = callee_key(call.kind, call.key)
     if call.job:
         yield CALLS + call.job + callee
-    if call.kind in ("effect", "step", "watch"):
+    is_enqueue = call.kind == "submit" and call.answer is None
+    if call.kind in ("effect", "step", "watch") or is_enqueue:
         yield CALLERS + callee + call.job
         if call.due_at is not None:
             yield LOOKUPS + name_key(call.name) + pack_u64(call.due_at) + digest(callee + call.job)
+    if not call.job:
+        yield DIRECT_CALLS + pack_u64(TIME_MAX - call.at) + callee
 
 
 def _submission_rank(record: records.SubmissionRecord | records.LabelRecord, key: bytes) -> bytes:

@@ -184,6 +184,42 @@ class PrunedRecord(Stored, frozen=True, tag=6):
     guarantee: Guarantee | None = None
 
 
+class ExpiredId(Stored, frozen=True, tag=1):
+    """The tombstone of an operation that retention has deleted. The other fields are those of that operation.
+
+    Attributes:
+        finished_at: When its last job finished.
+    """
+
+    finished_at: int
+    stream: str
+    epoch: int
+    op_id: str
+    actor: str
+    sequence: int
+    position: int
+    fingerprint: bytes
+
+
+class ExpiredKey(Stored, frozen=True, tag=2):
+    """The tombstone of an effect or step that retention has deleted. The other fields are those of `PrunedRecord`.
+
+    Attributes:
+        finished_at: When its last caller finished.
+    """
+
+    finished_at: int
+    key: bytes
+    guarantee: Guarantee | None
+
+
+class TombstoneRecord(Stored, frozen=True, tag=21):
+    """Tombstones, oldest first. They share a record to save space, but each has a row in `IDENTITIES` or `PRUNED`."""
+
+    at: int
+    tombstones: tuple[ExpiredId | ExpiredKey, ...]
+
+
 class ReplicaRecord(Stored, frozen=True, tag=20):
     """Binds a replica's name to an actor in one stream, for all epochs. It is never superseded."""
 
@@ -247,6 +283,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
         root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent.
         cancels_children: Whether the job's descendants still have to be cancelled.
+        is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
     """
 
     handler: str
@@ -298,6 +335,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     parent_id: str = ""
     root: int = 0
     cancels_children: bool = False
+    is_expired: bool = False
 
 
 class CallRecord(Stored, frozen=True, tag=8):
@@ -311,8 +349,8 @@ class CallRecord(Stored, frozen=True, tag=8):
         arguments: An effect's arguments, as a JSON object.
         generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
-        pinned: `failed` or `uncertain` if the handler continued past that outcome. Replays then get the same outcome
-            and `error`, even if an operator has resolved the effect since.
+        pinned: `failed`, `uncertain` or `pruned` if the handler continued past that outcome. Replays then get the same
+            outcome and `error`, even if an operator has resolved the effect since, or its tombstone is gone.
         has_excluded: Whether `arguments` is incomplete.
         resend: The position of the effect's event that an operator resolved with `resend`, or 0.
         is_job_scoped: Whether the function was declared with `scope="job"`.
@@ -342,7 +380,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     runs: int = 0
     failed_lookups: int = 0
     due_at: int | None = None
-    pinned: Literal["failed", "uncertain"] | None = None
+    pinned: Literal["failed", "uncertain", "pruned"] | None = None
     error: str | None = None
     has_excluded: bool = False
     resend: int = 0
@@ -473,7 +511,7 @@ AppRecord = (
     JobRecord | CallRecord | EventRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
 )
 StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
-LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | AppRecord
+LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | TombstoneRecord | AppRecord
 
 
 KINDS: Final[dict[type[LogRecord], str]] = {
@@ -484,6 +522,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     ResetRecord: "reset",
     ReplicaRecord: "replica",
     PrunedRecord: "pruned",
+    TombstoneRecord: "tombstones",
     JobRecord: "durability/job",
     CallRecord: "durability/call",
     EventRecord: "durability/event",

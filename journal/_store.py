@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
-from journal._job_keys import JOB_TABLES, app_keys, name_key
+from journal._job_keys import JOB_TABLES, TOMBSTONES, app_keys, name_key
 from journal._packing import (
     DIGEST_BYTES as DIGEST_BYTES,
     TIME_MAX as TIME_MAX,
@@ -34,12 +34,15 @@ from journal._records import (
     AppRecord,
     CompactionRecord,
     EffectEntry,
+    ExpiredId,
+    ExpiredKey,
     LogRecord,
     OperationRecord,
     ReplicaRecord,
     ResetRecord,
     RestoredRow,
     StepRecord,
+    TombstoneRecord,
 )
 from journal.errors import CorruptRecordError
 from journal.values import Finding
@@ -73,11 +76,11 @@ UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or fail
 LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
 LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late success that has not been applied or acknowledged
-IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord
+IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
 EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
 STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
-PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord
+PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
 OPEN: Final = b"\x70"  # key -> the last event, while the intent is open
 
 DATA_TABLES: Final = {
@@ -391,7 +394,18 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         return (replica_key(record.stream, record.replica),)
     if isinstance(record, AppRecord):
         return app_keys(record)
+    if isinstance(record, TombstoneRecord):
+        oldest = record.tombstones[0]
+        by_time = TOMBSTONES + pack_u64(TIME_MAX - oldest.finished_at) + digest(tombstone_key(oldest))
+        return (*map(tombstone_key, record.tombstones), by_time)
     return () if record.key is None else (PRUNED + record.key,)
+
+
+def tombstone_key(tombstone: ExpiredId | ExpiredKey) -> bytes:
+    """Return the key of a tombstone's row in `IDENTITIES` or `PRUNED`."""
+    if isinstance(tombstone, ExpiredKey):
+        return PRUNED + tombstone.key
+    return identity_key(tombstone.stream, tombstone.epoch, tombstone.op_id)
 
 
 def superseded(position: int, record: LogRecord) -> int:

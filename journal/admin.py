@@ -239,8 +239,8 @@ class Admin:
     def retire(self, handler: str, *, actor: str, reason: str) -> int:
         """Cancel the jobs of a handler that was removed from the code, and return how many were cancelled.
 
-        This also deletes the handler's cursor. Its jobs are no longer listed, and `App(retention=...)` does not erase
-        them; use `erase` or `erase_stream`. If the call is interrupted, repeat it.
+        This also deletes the handler's cursor. Its jobs are no longer listed, but `App(retention=...)` still deletes
+        them. If the call is interrupted, repeat it.
 
         Raises:
             ValueError: The handler is unknown, or a running worker still has it.

@@ -356,7 +356,7 @@ class EffectConflictError(_EffectError):
 
 
 class EffectPrunedError(_EffectError):
-    """Raised when `prune_effects` or erasure has removed a key's result. The effect or step does not run again."""
+    """Raised when `prune_effects`, erasure or retention has removed a key's result. The function does not run again."""
 
     def __init__(self, key: Key, position: int) -> None:
         super().__init__(key, position)
@@ -364,7 +364,7 @@ class EffectPrunedError(_EffectError):
 
     def __str__(self) -> str:
         return (
-            f"effect {self.key!r} already succeeded, but its result was pruned (position {self.position}); "
+            f"effect {self.key!r} has already run, but its result was pruned (position {self.position}); "
             "look it up at the recipient, or call clear_effect() to let it run a second time"
         )
 
@@ -450,9 +450,14 @@ class _JobError(JournalError):
 
 
 class JobNotFoundError(_JobError):
-    """Raised when a handler has no job with the given `id`."""
+    """Raised when a handler has no job with the given `id`. `reason` is `expired` if retention has deleted the job."""
 
     def __str__(self) -> str:
+        if self.reason == "expired":
+            return (
+                f"job {self.id!r} of handler {self.handler!r} has finished and was deleted after the retention period; "
+                "it does not run again, so use a new id for new work"
+            )
         return (
             f"handler {self.handler!r} has no job {self.id!r}; check the id, that the submission has been committed, "
             "and that the handler is not retired"

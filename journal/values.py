@@ -99,7 +99,7 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
 
 
 class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
-    """The result of appending an operation again after `Journal.compact` has dropped its payload."""
+    """The result of appending an operation again after `Journal.compact` has dropped its payload, or after it expired."""
 
     stream: str
     sequence: int
@@ -241,7 +241,8 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `replica`, `pruned` or
-            `corrupt`. `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`.
+            `corrupt`. `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`, and
+            retention adds `tombstones`.
         at: The time of the commit, in nanoseconds since the Unix epoch.
         fields: The record's other fields, named as in `Committed` and `EffectEvent`. The values are plain JSON, except
             for tuple keys. A compacted operation has no `operation` field. An erased record has an `erased` field.
@@ -495,11 +496,12 @@ class Stats(msgspec.Struct, _Response, frozen=True):
     """Record counts, sizes and commit statistics.
 
     Attributes:
-        operations: All operations in the log, including those that were compacted or precede a `reset`.
+        operations: All operations in the log, including those that were compacted or precede a `reset`, and the
+            IDs that retention has not forgotten.
         effects: The effects that have a record.
         commits: The commits made through this journal object since it was opened.
         entries: The writes in those commits. `entries / commits` is the mean batch size.
-        pruned: The effects removed by `prune_effects`.
+        pruned: The effects removed by `prune_effects` or by retention, whose keys cannot run again.
         outbox_waiting: The enqueued operations that wait to be appended.
         outbox_refused: The enqueued operations that could not be appended.
     """

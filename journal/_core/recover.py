@@ -16,7 +16,7 @@ from journal._codec.keys import decode_key
 from journal._core import requests
 from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
-from journal._core.log import outbox, reading
+from journal._core.log import outbox, reading, tombstones
 from journal._core.log.hooks import Hooks
 from journal._core.validation import check_function, check_int, check_stream, is_coroutine_function
 from journal.values import Committed, Cursor
@@ -283,7 +283,7 @@ def _passed_key(position: int, encoded_key: bytes) -> bytes:
 def _matches_tombstone(call: EffectCall) -> requests.Steps[bool]:
     """Return whether the call's key belongs to a pruned effect that had the same guarantee as the call."""
     _, tombstone, _ = yield requests.Read(methodcaller("get", ledger.row_keys(call.encoded_key)))
-    return tombstone is not None and tombstone.record.guarantee is call.guarantee
+    return tombstone is not None and tombstones.key_of(tombstone).guarantee is call.guarantee
 
 
 def _uncertain(call: EffectCall, state: _store.Row) -> Status:

@@ -119,6 +119,8 @@ def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | Non
             return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
         case _records.ReplicaRecord():
             return "info", "replica_bound", {"stream": record.stream, "replica": record.replica, "actor": record.actor}
+        case _records.TombstoneRecord():
+            return "info", "tombstones_recorded", {"count": len(record.tombstones)}
     raise AssertionError(f"{type(record).__name__} is never appended")
 
 

@@ -33,9 +33,11 @@ from journal.app.options import (
     Limit,
     check_choice,
     check_debounce,
+    check_periods,
     check_retry,
     check_schedule,
     check_scope,
+    check_window,
     exception_types,
     optional_seconds,
 )
@@ -77,8 +79,10 @@ class App:
         concurrency: The number of jobs that each worker runs at once.
         grace: How long after an attempt its request may still reach the recipient. A lookup that finds nothing counts
             only after this time. Each effect can override it.
-        retention: How long to keep a finished job's content before a worker or `recover` erases it. By default, the
-            content is kept forever.
+        retention: How long to keep a finished job or a direct call before a worker or `recover` deletes it. Only its
+            ID and its keys remain, so that they do not run again. By default, nothing is deleted.
+        forget_after: How long after a job has finished its ID and keys are deleted too, and can then run again. It must
+            be at least `retention`, and longer than every idempotency window. By default, they are kept forever.
         **options: The other options of `journal.open`.
     """
 
@@ -89,11 +93,12 @@ class App:
         concurrency: int = 8,
         grace: Duration = 60,
         retention: Duration | None = None,
+        forget_after: Duration | None = None,
         **options: Any,
     ) -> None:
         self._configure(location, concurrency, {"grace": grace, "inline_reconcile": True, **options})
         self._codec = Codec(options.get("enc_hook"), options.get("dec_hook"))
-        self._registry = Registry(retention_seconds=optional_seconds(retention, "retention", allow_zero=True))
+        self._registry = Registry(periods=check_periods(retention, forget_after))
         self._sessions = Sessions(self._registry, self._open, self._new_log)
 
     def _configure(self, location: str | os.PathLike[str], concurrency: int, options: dict[str, Any]) -> None:
@@ -257,6 +262,7 @@ class App:
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
+            check_window(function.name, idempotent, self._registry.periods)
             policy = Policy(kind="effect", name=function.name, **options)
             return self._declare(EffectDefinition(function, policy, idempotent=idempotent, grace=grace, **common))
 

@@ -95,7 +95,8 @@ class Handler(Generic[Operation, Returned, Result]):
     ) -> Job[Result]:
         """Append an operation durably, and return this handler's job for it. A worker or `App.recover` runs the job.
 
-        Every handler of the stream gets a job. Submitting an equal operation with the same `id` changes nothing.
+        Every handler of the stream gets a job. Submitting an equal operation with the same `id` changes nothing. If
+        the job of that `id` has expired, the methods of the returned job raise `JobNotFoundError`.
 
         If a handler submits a new operation without a `connection`, its jobs are *children* of that handler's job. The
         submission is recorded like an effect, so a replay neither repeats it nor compares the operation.
@@ -493,11 +494,8 @@ def find_jobs(session: Session, names: Sequence[JobName], outbox_id: int = 0) ->
     """Read jobs. Raise `JobNotFoundError` if one does not exist."""
 
     def read() -> Steps[list[Row[JobRecord]]]:
-        rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
-        for name, row in zip(names, rows, strict=True):
-            if row is None:
-                raise JobNotFoundError(name.handler, name.op_id)
-        return list(rows)
+        rows: list[Row[JobRecord]] = yield Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
+        return rows
 
     return _with_outbox(session, outbox_id, read)
 

@@ -12,6 +12,7 @@ from cronsim import CronSim, CronSimError
 
 from journal._codec.keys import check_name
 from journal._core.jobs.options import Bounds, Debounce, ScheduleSpec
+from journal._core.maintenance.retention import Periods
 from journal._core.validation import check_bool, check_int, nanoseconds
 from journal.app.functions import NAME_BYTES_MAX, is_async
 from recovery.retry import Duration, Retry, to_seconds
@@ -103,6 +104,33 @@ def exception_types(value: Any, option: str) -> tuple[type[Exception], ...]:
 def optional_seconds(value: Any, option: str, *, allow_zero: bool = False) -> float | None:
     """Return a duration in seconds, or `None` if it is not set."""
     return None if value is None else to_seconds(value, option, allow_zero=allow_zero)
+
+
+def check_periods(retention: Any, forget_after: Any) -> Periods | None:
+    """Return the valid options `retention` and `forget_after`, or `None` if nothing expires."""
+    if retention is None:
+        if forget_after is not None:
+            raise ValueError("forget_after needs a retention; pass retention= too")
+        return None
+    kept = nanoseconds(to_seconds(retention, "retention"))
+    if forget_after is None:
+        return Periods(kept)
+    remembered = nanoseconds(to_seconds(forget_after, "forget_after"))
+    if remembered < kept:
+        raise ValueError(f"forget_after ({forget_after}) must be at least retention ({retention})")
+    return Periods(kept, remembered)
+
+
+def check_window(effect: str, idempotent: Any, periods: Periods | None) -> None:
+    """Raise `ValueError` if a key could be new again while its recipient would still take it for a repeat."""
+    if isinstance(idempotent, bool) or periods is None or periods.forget_after is None:
+        return
+    seconds = to_seconds(idempotent, "idempotent", allow_zero=False)
+    if nanoseconds(seconds) >= periods.forget_after:
+        raise ValueError(
+            f"the idempotency window of effect {effect!r} ({seconds:g} s) must be shorter than forget_after "
+            f"({periods.forget_after / 1e9:g} s); increase forget_after"
+        )
 
 
 def check_debounce(debounce: Any, ordered_by: Any) -> Debounce | None:

@@ -11,6 +11,7 @@ import msgspec
 
 from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration
 from journal._core.log.schemas import Schema
+from journal._core.maintenance.retention import Periods
 from journal._core.requests import Context
 from journal.app.functions import Function
 from journal.app.options import Limit
@@ -57,6 +58,7 @@ class Registry(msgspec.Struct):
     """An app's decorated functions, limits and hooks, by name where they have one.
 
     Attributes:
+        periods: The options `retention` and `forget_after`, if there is a retention.
         version: Increases with each declaration, so that the app's next use saves it.
         replays: Whether each job is replayed once more before it completes, as in tests.
     """
@@ -67,7 +69,7 @@ class Registry(msgspec.Struct):
     job_hooks: list[Callable[[JobInfo], AbstractContextManager[Any]]] = []
     lookup_hooks: list[Callable[[], AbstractContextManager[Any]]] = []
     error_hooks: list[Callable[[BaseException, JobInfo | None], Any]] = []
-    retention_seconds: float | None = None
+    periods: Periods | None = None
     replays: bool = False
     version: int = 0
     _limit_users: dict[str, str] = {}

@@ -31,6 +31,7 @@ EVENTS: Final = {
     "compaction": "stream_compacted",
     "reset": "stream_reset",
     "replica": "replica_bound",
+    "tombstones": "tombstones_recorded",
     "intent": "effect_intended",
     "accepted": "effect_accepted",
     "uncertain": "effect_uncertain",

@@ -45,6 +45,19 @@ def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
     return tmp_path / "journal", log
 
 
+def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    mailer = Mailer(path, logger=json_logger(log), retention=0)
+    for name in "ab":
+        mailer.run(name, f"mail:{name}")
+    mailer.app.close()
+
+    assert run("audit", path, log).exit_code == 0
+    assert {"pruned", "tombstones"} <= {line.get("kind") for line in run_json("export", path)}
+    for command in (["log"], ["status"], ["jobs"], ["verify"]):
+        assert run(*command, path).exit_code == 0
+
+
 def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
     path, log = logged
     lines = log.read_text().splitlines(keepends=True)

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import journal
 from journal._records import FORMAT_VERSION, OwnerRow
 from journal._storage.lmdb import owners
-from journal._store import IDENTITIES
+from journal._store import IDENTITIES, STEPS
 from journal.admin import Admin
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
@@ -95,6 +95,21 @@ def replica_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
 
 
+def retention_rows(directory: Path) -> dict[str, str]:
+    """Let two jobs with a shared key expire in a new journal, and return its indexes and its log."""
+    app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20, retention=0)
+    charge = app.effect(name="charge", key=lambda order: order)(lambda order: order)
+    app.handler("orders", name="fulfil")(lambda order: [charge(order)])
+    with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
+        session = app._sessions.get()
+    session.app.process = "host:1"
+    session.ctx.monotonic = lambda: 0
+    with contextlib.closing(app):
+        app.journal.append_all("orders", [("deleted", 1), ("last", 1)], actor="ann")
+        app.recover()
+    return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
+
+
 def hex_rows(directory: Path) -> dict[str, str]:
     return {key.hex(): value.hex() for key, value in read_rows(directory).items()}
 
@@ -110,3 +125,5 @@ if __name__ == "__main__":
         (DATA / "app-rows.json").write_text(json.dumps(hex_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "replica-rows.json").write_text(json.dumps(replica_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "retention-rows.json").write_text(json.dumps(retention_rows(Path(name)), indent=1) + "\n")

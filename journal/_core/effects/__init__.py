@@ -5,7 +5,7 @@ of a key form its history. These index tables of `journal._store` point to the e
 
     OPEN           the last event of each key whose intent has no outcome (intent or released)
     EFFECTS        the last event of every other key (accepted, uncertain, failed or cleared)
-    PRUNED         the tombstone that replaces an accepted effect or a step after `prune_effects`
+    PRUNED         the tombstone that replaces an accepted effect or a step after `prune_effects` or retention
     PHASES         the failed, uncertain and cleared keys of `EFFECTS`, so that they can be listed quickly
     UNRESOLVED     the failed and uncertain keys that are neither permanent nor resolved by an operator
     LATE_OUTCOMES  outcomes that arrived after another event had ended their intent

@@ -7,7 +7,7 @@ commit between any two reads.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
@@ -42,16 +42,19 @@ def record(reader: _store.Reader, key: Any) -> EffectRecord | None:
 def history(reader: _store.Reader, key: Any) -> list[EffectEvent]:
     """Return an effect's events, oldest first."""
     encoded_key = encode_key(key)
-    rows = _read_current_events(reader, encoded_key) + read_late_events(reader, encoded_key)
+    rows = read_current_events(reader, encoded_key, read_state) + read_late_events(reader, encoded_key)
     return [event_of(row) for row in sorted(rows, key=attrgetter("position"))]
 
 
-def _read_current_events(reader: _store.Reader, encoded_key: bytes) -> list[_store.Row[EffectEntry]]:
-    while (state := read_state(reader, encoded_key)) is not None:
+def read_current_events(
+    reader: _store.Reader, encoded_key: bytes, read: Callable[[_store.Reader, bytes], _store.Row[EffectEntry] | None]
+) -> list[_store.Row[EffectEntry]]:
+    """Read an effect's events, newest first. `read` reads its state, like `read_state`."""
+    while (state := read(reader, encoded_key)) is not None:
         try:
             return read_events(reader, state)
         except CorruptRecordError:
-            if state == read_state(reader, encoded_key):  # otherwise it may have been pruned concurrently
+            if state == read(reader, encoded_key):  # otherwise it may have been pruned concurrently
                 raise
     return []
 

@@ -14,6 +14,7 @@ read. `journal._job_keys` derives these tables from the records:
     LABELS, LABELLED                    each job's labels, and each label's jobs
     LIMITS, HOLDERS, SATURATED          the counts of limits: by name, by the owners of their slots, and with waiters
     PAUSES, RETIRED, SCHEDULES          the state of handlers and effects
+    EXPIRY                              direct calls and tombstones by time, and what is left of deleted jobs
 
 One job, from start to end:
 
@@ -27,4 +28,5 @@ One job, from start to end:
 6. The commit that changes one of its topics, or one of the `sweeps`, wakes the job. It is in `READY` again.
 7. The job is claimed again and the handler runs from the top. `replay` keeps it on the recorded path.
 8. The handler returns. `changes` records the result, and wakes the next job of the group and any job that waits for it.
+9. With `retention`, `maintenance.retention` later deletes the job and its operation, and leaves a tombstone for its ID.
 """

@@ -64,9 +64,12 @@ class JobCall(AppCall):
 
     def run(self) -> Steps[Any]:
         """Return the effect's result."""
-        execution, call = self._execution, self.call
-        is_first = execution.use(self._record)
+        is_first = self._execution.use(self._record)
         yield from self._keep_to_path()
+        return (yield from self._execution.pinning_pruned(self._record, self._result(is_first)))
+
+    def _result(self, is_first: bool) -> Steps[Any]:
+        execution, call = self._execution, self.call
         known = execution.history.record_of(self._record)
         state = yield from self._read_state(known, is_first)
         if not is_first and state and (reason := call.mismatch(state.record)):
@@ -144,12 +147,13 @@ class JobCall(AppCall):
         self.permit.counts()
         state = yield from self._account_for_lost_history(state)
 
-        while (outcome := (yield from self._attempt(state))) is None:
+        while True:
+            if outcome := (yield from self._attempt(state)):
+                known = execution.history.record_of(self._record)
+                is_recorded = known is not None and not known.is_skipped
+                if is_recorded or (yield from execution.link(self._record, outcome, is_skipped=False)):
+                    return outcome
             state = yield self.call.read_state()
-        known = execution.history.record_of(self._record)
-        if known is None or known.is_skipped:  # Another caller has run the function.
-            yield from execution.record(self._record, is_skipped=False)
-        return outcome
 
     def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:
         """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""

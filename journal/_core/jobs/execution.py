@@ -25,7 +25,7 @@ from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, 
 from journal._core.validation import nanoseconds
 from journal._job_keys import JOBS, key_of
 from journal._records import CallKind, CallRecord, JobRecord, ParkReason, WaitReason, WorkerRow
-from journal._store import Receipt, Row
+from journal._store import Receipt, Row, Write, index_keys
 from recovery.retry import Retry
 
 T = TypeVar("T")
@@ -215,6 +215,22 @@ class Execution(Recorder):
     def pin(self, call: CallRecord, pinned: str, error: str | None, outcome: int) -> None:
         """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
         self._notes[call_id(call)] = Update(call, {"pinned": pinned, "error": error, "outcome": outcome})
+
+    def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
+        """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
+        known = self.history.record_of(call)
+        if known and known.pinned == "pruned":
+            raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
+        try:
+            return (yield from steps)
+        except errors.EffectPrunedError as error:
+            self.pin(call, "pruned", None, error.position)
+            raise
+
+    def link(self, call: CallRecord, outcome: Row[Any], **fields: Any) -> Steps[bool]:
+        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile."""
+        guards = {index_keys(outcome.record)[0]: outcome.position}
+        return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
 
     def note_cancelled(self, turn: Turn) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""

@@ -17,12 +17,13 @@ from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import row_keys
+from journal._core.log import tombstones
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of
 from journal._job_keys import JOBS, job_key, key_of
 from journal._records import CallRecord, HandlerRow, JobRecord, JobStatus
 from journal._store import PAGE_RECORDS, Reader, Row, Store, decode_row
-from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
+from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError, mark_misuse
 from journal.values import JobInfo
 
 CURSOR_PREFIX: Final = "handler:"
@@ -119,6 +120,23 @@ def is_alive(source: Store, owner: int) -> bool:
 
 def find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] | None]:
     """Read each job, or `None` if it does not exist. The number of reads does not depend on the number of jobs."""
+    return [row if row and not row.record.is_expired else None for row in _find_jobs(reader, names)]
+
+
+def require_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord]]:
+    """Act like `find_jobs`, but raise `JobNotFoundError` if a job does not exist."""
+    rows = []
+    for name, row in zip(names, _find_jobs(reader, names), strict=True):
+        if row is None:
+            raise JobNotFoundError(name.handler, name.op_id)
+        if row.record.is_expired:
+            raise mark_misuse(JobNotFoundError(name.handler, name.op_id, "expired"))
+        rows.append(row)
+    return rows
+
+
+def _find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] | None]:
+    """Act like `find_jobs`, but return a record with `is_expired` for a job that retention has deleted."""
     found: dict[bytes, Row[Any] | None] = {}
 
     def load(wanted: Iterable[bytes]) -> None:
@@ -145,18 +163,23 @@ def find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] |
             wanted[name] = _operation_keys(name.handler, handlers[name.handler].stream, epoch, name.op_id)
     load(key for group in wanted.values() for key in group)
     operations = {name: operation for name, group in wanted.items() if (operation := found[group[0]])}
-    load(JOBS + job_key(name.handler, operation.position) for name, operation in operations.items())
+    recorded = [JOBS + job_key(name.handler, operation.position) for name, operation in operations.items()]
+    # The operations are read again, so that a job that retention has just deleted does not look new.
+    found.update(get_all(reader, [*recorded, *(operation.key for operation in operations.values())]))
 
     jobs = {}
     for name, operation in operations.items():
         current = epochs[name.handler]
         first = max(handlers[name.handler].start, current.start, current.floor)
+        identity, submission, labels = (found[key] for key in wanted[name])
         if row := found[JOBS + job_key(name.handler, operation.position)]:
             jobs[name] = row
-        elif operation.record.payload and operation.position > first:
-            _, submission, labels = (found[key] for key in wanted[name])
-            job = _unrecorded(name.handler, operation.position, operation.record, submission, labels)
-            jobs[name] = Row(b"", 0, job, operation.record.payload)
+        elif identity is not None and isinstance(identity.record, records.TombstoneRecord):
+            job = _unrecorded(name.handler, 0, tombstones.operation_of(identity).record, None, None)
+            jobs[name] = Row(b"", 0, msgspec.structs.replace(job, is_expired=True))
+        elif identity is not None and identity.record.payload and identity.position > first:
+            job = _unrecorded(name.handler, identity.position, identity.record, submission, labels)
+            jobs[name] = Row(b"", 0, job, identity.record.payload)
     return [jobs.get(name) for name in names]
 
 
@@ -196,10 +219,7 @@ def _unrecorded(
 
 def find_job(reader: Reader, name: JobName) -> Row[JobRecord]:
     """Read a job. Raise `JobNotFoundError` if there is none."""
-    (row,) = find_jobs(reader, [name])
-    if row is None:
-        raise JobNotFoundError(name.handler, name.op_id)
-    return row
+    return require_jobs(reader, [name])[0]
 
 
 def find_job_at(reader: Reader, name: JobName, position: int | None, *, retired: bool = False) -> Row[JobRecord]:
@@ -409,7 +429,7 @@ def read_payloads(reader: Reader, jobs: Sequence[Row[JobRecord]]) -> list[bytes]
     payloads = []
     for key, row in zip(wanted, jobs, strict=True):
         operation = found.get(key)
-        payloads.append(operation.record.payload if operation else row.value)
+        payloads.append(tombstones.operation_of(operation).record.payload if operation else row.value)
     return payloads
 
 
@@ -442,6 +462,11 @@ def is_needed(reader: Reader, record: records.EffectEntry | records.StepRecord) 
     calls = read_callers(reader, "step" if isinstance(record, records.StepRecord) else "effect", record.key)
     jobs = (reader.get([JOBS + call.record.job])[0] for call in calls)
     return any(job and job.record.status in records.UNFINISHED for job in jobs)
+
+
+def is_active(job: JobRecord) -> bool:
+    """Return whether a job is unfinished, or a worker still has something to do for it."""
+    return job.status in records.UNFINISHED or bool(job.owner) or job.holds_order or job.cancels_children
 
 
 def find_unfinished_waiter(reader: Reader, job: JobRecord) -> JobRecord | None:

@@ -14,7 +14,7 @@ from journal._core.jobs.replay import CallId, call_id, first_position
 from journal._core.jobs.states import combine, supersede
 from journal._core.requests import Context, Log, Steps
 from journal._records import CallRecord, JobRecord
-from journal._store import Conflict, Decision, Reader, Receipt, Row, Write
+from journal._store import Conflict, Decision, Reader, Receipt, Row, Write, index_keys
 from journal.errors import error_text, traceback_text
 
 
@@ -74,13 +74,13 @@ class Recorder:
                 return Receipt(write, result.position)
             current = dict(zip(whole.guards, result.rows, strict=False))
             self.after_commit(current)
-            changed = [
-                row for key, position in own.guards.items() if (row := current[key]) and row.position != position
-            ]
-            if not changed:
+            if all(_position_of(current[key]) == position for key, position in own.guards.items()):
                 return Conflict([current[key] for key in write.guards])
-            for row in changed:  # Another branch or a worker has written the same call.
-                self.remember(row)
+            for update in updates:
+                if row := current[index_keys(update.call)[0]]:  # Another branch or a worker has written the same call.
+                    self.remember(row)
+                else:  # Retention may have deleted an earlier direct call.
+                    self.calls.pop(call_id(update.call), None)
 
     def build(self, updates: Sequence[Update]) -> Write:
         """Return the write that applies updates. Once it is committed, pass it to `committed`."""
@@ -115,6 +115,10 @@ class Recorder:
         yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", subject | fields)
         self.app.on_error(error, self.claim)
         return fields
+
+
+def _position_of(row: Row[Any] | None) -> int:
+    return row.position if row else 0
 
 
 def _with_extra(write: Write, extra: Extra | None) -> Write | Decision:

@@ -41,6 +41,10 @@ class JobStep:
         is_first = execution.use(self._record)
         yield from execution.reach(self._turn, self._record)
         yield from execution.take_turn(self._turn, self._record)
+        return (yield from execution.pinning_pruned(self._record, self._result(is_first)))
+
+    def _result(self, is_first: bool) -> Steps[Any]:
+        execution = self._execution
         known = execution.history.record_of(self._record)
         if known and (known.pinned or self._budget.current().has_given_up):
             raise self._failure()
@@ -60,12 +64,13 @@ class JobStep:
         execution.stop_if_dry()
         execution.replay.give_way(self._turn)
         self._permit.counts()
-        while (result := (yield from self._attempt(is_new))) is None:
+        while True:
+            if result := (yield from self._attempt(is_new)):
+                known = execution.history.record_of(self._record)
+                is_recorded = self._is_recorded or (known is not None and not known.runs)
+                if is_recorded or (yield from execution.link(self._record, result, runs=0)):
+                    return result
             is_new = False
-        known = execution.history.record_of(self._record)
-        if not self._is_recorded and (known is None or known.runs):  # Another caller has run the function.
-            yield from execution.record(self._record, runs=0)
-        return result
 
     def _attempt(self, is_new: bool) -> Steps[Row[StepRecord] | None]:
         """Run the step unless it has a result. Return `None` to try again at once."""

@@ -274,6 +274,11 @@ def _record_sources(
         if row.record.parent != execution.key and execution.history.record_of(watch) is None:
             updates[call_id(watch)] = Update(watch, {})
     yield from execution.record_all(list(updates.values()))
+    # Retention may have deleted a job before its watch was committed. The wait would then never end.
+    watched = [row.record for row in jobs if row.record.parent != execution.key]
+    if watched:
+        names = [JobName(job.handler, job.op_id, job.epoch, job.stream) for job in watched]
+        yield Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
 
 
 def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps[None]:

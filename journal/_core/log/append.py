@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core.log import replicas, snapshots
+from journal._core.log import replicas, snapshots, tombstones
 from journal._core.log.hooks import Hooks, State, as_hook
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
@@ -114,9 +114,9 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
             break
         epoch = _cache_epoch(hooks, stream, reply.rows[0])
         if epoch.number == number:
-            for draft, row in zip(new.values(), reply.rows[1:], strict=True):
+            for (op_id, draft), row in zip(new.items(), reply.rows[1:], strict=True):
                 if row is not None:
-                    results[row.record.op_id] = _answer_repeat(schema, row, epoch, actor, draft)
+                    results[op_id] = _answer_repeat(schema, tombstones.operation_of(row), epoch, actor, draft)
         else:
             results.clear()
         new = {op_id: draft for op_id, draft in drafts.items() if op_id not in results}

@@ -20,9 +20,7 @@ from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int, check_limit, check_stream
 from journal._limits import STREAM_BYTES_MAX
-from journal._records import (
-    is_erased,
-)
+from journal._records import PrunedRecord, is_erased
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
 from recovery.retry import to_seconds
@@ -197,7 +195,8 @@ def _decode_each(
             if envelope.position <= current.last_dropped:
                 raise CompactedCursorError(after, log_streams.read_floor(reader, stream), stream)
             if envelope.repeated:
-                if is_erased(reader.read_log(envelope.position - 1, 1)[0].record):
+                stored = reader.read_log(envelope.position - 1, 1)[0].record
+                if is_erased(stored) or isinstance(stored, PrunedRecord):  # Retention may just have deleted it.
                     continue
                 return found, CorruptRecordError(envelope.position, "its payload is missing", stream=envelope.stream)
             found.append(schema.decode_operation(envelope))

@@ -19,6 +19,7 @@ from journal._codec.keys import decode_key, encode_key
 from journal._core.effects.ledger import is_permanent, scan_phases
 from journal._core.effects.reading import effect_key_of
 from journal._core.jobs import reading as job_reading
+from journal._core.log import tombstones
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
 from journal._core.log.schemas import Schema, decode_envelope
@@ -240,7 +241,10 @@ def _read_droppable(
         return [], error.position  # leave the operation unchanged for `verify`
     envelopes = [envelope for envelope in map(decode_envelope, page.operations) if envelope.position <= left.through]
     rows = reader.get([_store.identity_key(stream, envelope.epoch, envelope.op_id) for envelope in envelopes])
-    return [row for row in rows if row and row.record.payload], left.through if page.is_last else page.through
+    operations = map(tombstones.operation_of, filter(None, rows))
+    # Retention may just have deleted an operation, and its ID may already be in use again.
+    droppable = [row for row in operations if row.record.payload and row.position <= left.through]
+    return droppable, left.through if page.is_last else page.through
 
 
 def reset(ctx: Context, stream: Any) -> Steps[int]:

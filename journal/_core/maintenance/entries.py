@@ -39,6 +39,7 @@ JOB_EVENTS: Final = {
 }
 """The log event for a job's record with each status."""
 APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
+    ("durability/job", "expired"): ("info", "job_expired"),
     ("durability/call", None): ("info", "call_recorded"),
     ("durability/event", None): ("info", "event_delivered"),
     ("durability/event", "expired"): ("info", "wait_expired"),
@@ -52,7 +53,7 @@ APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
     ("durability/limit", None): ("info", "limit_recorded"),
 }
 """The level and the log event for the other records of an app, by their kind and their outcome or state."""
-APP_KINDS: Final = frozenset({"durability/job", "durability/park", *(kind for kind, _ in APP_EVENTS)})
+APP_KINDS: Final = frozenset({"durability/park", *(kind for kind, _ in APP_EVENTS)})
 
 
 def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]]:
@@ -85,6 +86,8 @@ def _decode_log_entry(row: Row[_records.LogRecord]) -> LogEntry:
         fields = describe(stored, with_content=True)
     elif isinstance(stored, _records.StepRecord):
         fields = {"key": decode_key(stored.key), "value": decode_json(stored.value or b"null")}
+    elif isinstance(stored, _records.TombstoneRecord):
+        fields = {"count": len(stored.tombstones)}
     else:
         fields = {name: getattr(stored, name) for name in _LOG_FIELDS[type(stored)]}
         if isinstance(stored, _records.OperationRecord) and stored.payload:
@@ -150,6 +153,8 @@ def _job_identity(job: bytes) -> dict[str, Any]:
 
 def _job_fields(job: _records.JobRecord) -> dict[str, Any]:
     fields = _job_identity(key_of(job))
+    if job.is_expired:
+        return fields | {"stream": job.stream, "op_id": job.op_id, "state": "expired"}
     fields |= {name: getattr(job, name) for name in ("stream", "op_id", "status", "reason", "error", "wait")}
     fields["due_at"] = job.due_at if job.status == "waiting" else None
     fields["key"] = job.effect and decode_key(job.effect)

@@ -1,4 +1,4 @@
-"""Removing content on request, or after an app's retention period.
+"""Removing content on request.
 
 Records are rewritten in place without their content. Keys, phases and fingerprints stay, so erasure never lets anything
 run again. One write erases an operation together with the jobs of all its handlers. It is planned without the writer
@@ -7,9 +7,8 @@ lock, and planned again if one of the affected rows changes before the commit.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
-from itertools import chain
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -26,13 +25,12 @@ from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.maintenance import monitoring
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._job_keys import CALLERS, CALLS, EVENTS, FINISH_TIMES, JOBS, callee_key, labels_key
+from journal._job_keys import CALLS, EVENTS, JOBS, labels_key
 from journal._records import (
     CLEARED,
     CONTENT_FIELDS,
     ERASED,
     ERASED_PREFIX,
-    FINISHED,
     UNCERTAIN,
     VIA_RESOLVE,
     CompactionRecord,
@@ -45,7 +43,6 @@ from journal._records import (
 from journal._store import (
     REFUSED,
     SNAPSHOTS,
-    TIME_MAX,
     UNRESOLVED,
     Conflict,
     Decision,
@@ -55,16 +52,12 @@ from journal._store import (
     checked,
     index_keys,
     pack_u64,
-    prefix_end,
     scan_all,
-    scan_valid,
 )
 from journal.errors import (
-    CorruptRecordError,
     EffectConflictError,
     InvalidCompactionError,
     JobConflictError,
-    JobNotFoundError,
 )
 
 _BATCH_OPERATIONS: Final = 32
@@ -131,31 +124,12 @@ def erase_stream(ctx: Context, stream: Any, actor: str, note: str) -> Steps[int]
     return count
 
 
-def expire(ctx: Context, handlers: Iterable[str], cutoff: int, start: bytes) -> Steps[bytes]:
-    """Erase one batch of the jobs of `handlers` that finished by the time `cutoff`.
-
-    `start` is the index key to resume from, initially empty. Return the key for the next batch, or `b""` at the end.
-    """
-    start, end = start or FINISH_TIMES + pack_u64(TIME_MAX - max(cutoff, 0)), prefix_end(FINISH_TIMES)
-    rows = yield Read(lambda reader: reader.scan(start, end, _BATCH_OPERATIONS))
-    positions = {row.record.operation for row in rows if row.record and row.record.handler in handlers}
-
-    def build(plan: _Plan) -> None:
-        for position in sorted(positions):
-            before = dict(plan.rows)
-            try:
-                plan.add_operations([position], {})
-            except (
-                JobConflictError,
-                JobNotFoundError,
-                EffectConflictError,
-                InvalidCompactionError,
-                CorruptRecordError,
-            ):
-                plan.rows = before  # The next pass tries again.
-
-    yield from _apply(_Plan(ctx, cutoff=cutoff), build)
-    return rows[-1].key + b"\x00" if rows else b""
+def erased_operation(ctx: Context, operation: OperationRecord) -> OperationRecord:
+    """Return an operation with a fingerprint in place of its payload."""
+    if not operation.payload:
+        return operation
+    fingerprint = ctx.codec.fingerprint(decode_json(operation.payload))
+    return replace(operation, payload=b"", fingerprint=ERASED_PREFIX + fingerprint)
 
 
 def _drop_refused(stream: str, op_id: str | None) -> Steps[int]:
@@ -174,18 +148,13 @@ def _apply(plan: _Plan, build: Callable[[_Plan], None]) -> Steps[int]:
 
 
 class _Plan:
-    """Collects the records to erase, and builds the write that erases them.
+    """Collects the records to erase, and builds the write that erases them."""
 
-    Automatic retention passes the time `cutoff`. Content is then kept if a reducer or a more recent job uses it.
-    """
-
-    def __init__(self, ctx: Context, actor: str | None = None, note: str | None = None, cutoff: int = TIME_MAX) -> None:
+    def __init__(self, ctx: Context, actor: str | None = None, note: str | None = None) -> None:
         self.reader: Reader = ctx.store
         self.rows: dict[int, Row] = {}
         self._ctx = ctx
         self._signature = {"actor": actor, "note": note}
-        self._cutoff = cutoff
-        self._is_retention = cutoff != TIME_MAX
 
     def make(self, build: Callable[[_Plan], None], reader: Reader) -> Write:
         """Call `build(self)` to collect records from `reader`, and return the write that erases their content."""
@@ -216,9 +185,10 @@ class _Plan:
         """Add operations with their jobs, events, effects and steps. `linked` is the result of `linked_outcomes`."""
         for position in positions:
             (operation,) = checked(self.reader.read_log(position - 1, 1))
+            if not isinstance(operation.record, OperationRecord):  # Retention has just deleted it.
+                continue
             self._check_consumers(position, operation.record)
-            if not (self._is_retention and self.has_state(operation.record.stream)):
-                self._add(operation)
+            self._add(operation)
             for table in (JOBS, EVENTS, CALLS):
                 for row in checked(scan_all(self.reader, table + pack_u64(position))):
                     self._add(row)
@@ -226,34 +196,20 @@ class _Plan:
                         self._check_job(row.record)
                         self._add_labels(row.record)
                     elif table == CALLS and row.record.kind in ("effect", "step"):
-                        self.add_callee(row.record.kind, row.record.key, row)
+                        self.add_callee(row.record.kind, row.record.key)
             for kind, key in linked.get(position, ()):
                 self.add_callee(kind, key)
 
-    def add_callee(self, kind: str, key: bytes, own: Row | None = None) -> None:
-        """Add the records of an effect or step, and its `CallRecord`s, which store its arguments.
-
-        `own` is the call by the job being erased. Automatic retention leaves the calls of other jobs alone, and keeps a
-        shared result until all of those jobs have expired.
-        """
+    def add_callee(self, kind: str, key: bytes) -> None:
+        """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
         outcomes = monitoring.read_outcomes(self.reader, kind, key)
         state = outcomes[0] if outcomes and kind == "effect" else None
-        callers = job_reading.read_callers(self.reader, kind, key)
-        if own and self._is_retention:
-            self._check_effect(state, [own])
-            # The last caller to expire erases a shared outcome. Later jobs are the most likely to be recent.
-            prefix = CALLERS + callee_key(kind, key)
-            callers = chain(scan_valid(self.reader, prefix + own.record.job, prefix_end(prefix)), callers)
-            has_content = any(self._without_content(row.record) != row.record for row in outcomes)
-            if has_content and not all(job and self._has_expired(job.record) for job in map(self._job_of, callers)):
-                return
-        else:
-            calls = list(callers)
-            self._check_effect(state, calls)
-            for call in calls:
-                if job := self._job_of(call):
-                    self._check_job(job.record)
-                self._add(call)
+        calls = list(job_reading.read_callers(self.reader, kind, key))
+        self._check_effect(state, calls)
+        for call in calls:
+            if job := self._job_of(call):
+                self._check_job(job.record)
+            self._add(call)
         self.rows |= {row.position: row for row in outcomes}
 
     def _add(self, row: Row) -> None:
@@ -266,12 +222,8 @@ class _Plan:
     def _job_of(self, call: Row) -> Row | None:
         return self.reader.get([JOBS + call.record.job])[0]
 
-    def _has_expired(self, job: JobRecord) -> bool:
-        is_over = job.status in FINISHED and not (job.owner or job.holds_order or job.cancels_children)
-        return is_over and (job.at <= self._cutoff or is_erased(job))
-
     def _check_job(self, job: JobRecord) -> None:
-        if not self._has_expired(job):
+        if job_reading.is_active(job):
             raise JobConflictError(job.handler, job.op_id, "it still needs the content; let it finish or cancel it")
         if not is_erased(job) and (waiter := job_reading.find_unfinished_waiter(self.reader, job)):
             problem = f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read its result; let that finish"
@@ -288,15 +240,16 @@ class _Plan:
                     problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
                     raise InvalidCompactionError(stream, problem, saved.name)
                 handler = saved.name.removeprefix(job_reading.CURSOR_PREFIX)
-                self._check_job(job_reading.find_job(self.reader, job_reading.JobName(handler, operation.op_id)).record)
+                names = [job_reading.JobName(handler, operation.op_id)]
+                for job in filter(None, job_reading.find_jobs(self.reader, names)):
+                    self._check_job(job.record)
 
     def _check_effect(self, state: Row | None, calls: list[Row]) -> None:
         if state is None:
             return
         is_needed = is_open(state) or any(changes.is_resend_due(call.record, state) for call in calls)
         if not is_needed and index_keys(state.record)[-1].startswith(UNRESOLVED):
-            is_uncertain = state.record.phase is UNCERTAIN
-            is_needed = self._is_retention if is_uncertain else monitoring.is_stalled(self.reader, state)
+            is_needed = state.record.phase is not UNCERTAIN and monitoring.is_stalled(self.reader, state)
         if is_needed:
             raise EffectConflictError(decode_key(state.record.key), "it is unfinished; let it finish or resolve it")
 
@@ -306,10 +259,7 @@ class _Plan:
         A record with nothing to erase stays unchanged, because `verify` skips the digest of one marked as erased.
         """
         if isinstance(record, OperationRecord):
-            if not record.payload:
-                return record
-            fingerprint = self._ctx.codec.fingerprint(decode_json(record.payload))
-            return replace(record, payload=b"", fingerprint=ERASED_PREFIX + fingerprint)
+            return erased_operation(self._ctx, record)
         if isinstance(record, LabelRecord):
             return replace(record, labels=())
         content = CONTENT_FIELDS[type(record)]

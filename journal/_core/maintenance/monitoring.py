@@ -20,7 +20,7 @@ from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
 from journal._core.jobs.pauses import read_pauses
 from journal._core.jobs.reading import JobName, find_job, info_of, read_handlers
-from journal._core.log import outbox
+from journal._core.log import outbox, tombstones
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
@@ -38,6 +38,8 @@ from journal._records import (
     CallRecord,
     HandlerRow,
     JobRecord,
+    OperationRecord,
+    PrunedRecord,
 )
 from journal._store import (
     EFFECTS,
@@ -157,7 +159,7 @@ def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
         return len(first)
     job = first[-1]
     (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
-    later = read_stream(reader, job.stream)[1] - operation.record.sequence if operation else 0
+    later = read_stream(reader, job.stream)[1] - tombstones.operation_of(operation).record.sequence if operation else 0
     for status in STATUSES:
         later -= sum(1 for _ in _recorded(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1))
     return len(first) + max(later, 0)
@@ -273,7 +275,9 @@ def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
     calls, jobs = _callers(reader, state.record.key)
     position = jobs[0].record.operation if jobs else state.record.operation
     position = position or _operation_in_key(reader, state.record.key)
-    operation = reader.read_log(position - 1, 1)[0].record if position else None
+    operation: Any = reader.read_log(position - 1, 1)[0].record if position else None
+    if not isinstance(operation, OperationRecord):  # Retention may have deleted it.
+        operation = None
     is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
     return EffectDetail(
         record=record,
@@ -291,6 +295,8 @@ def _effect_detail(reader: Reader, state: Row) -> EffectDetail:
 def job_detail(reader: Reader, job: Row) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
     (operation,) = checked(reader.read_log(job.record.operation - 1, 1))
+    if isinstance(operation.record, PrunedRecord):
+        raise JobNotFoundError(job.record.handler, job.record.op_id, "expired")
     rows = [operation, *read_versions(reader, job), *scan_all(reader, EVENTS + keys.key_of(job.record))]
     effects = []
     for call in sorted(job_reading.read_calls(reader, job.record), key=lambda row: row.position):
@@ -305,10 +311,11 @@ def job_detail(reader: Reader, job: Row) -> JobDetail:
 
 def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
     """Return the log entries that concern an operation ID. See `Admin.timeline`."""
-    rows = []
+    rows: list[Row] = []
     for stream in [row.key[1:].decode() for row in checked(scan_all(reader, STREAMS))]:
         if operation := reader.get([identity_key(stream, read_stream(reader, stream)[0].number, op_id)])[0]:
-            rows.append(operation)
+            operation = tombstones.operation_of(operation)
+            rows += checked(reader.read_log(operation.position - 1, 1))
             for kind, key in linked_outcomes(reader, stream).get(operation.position, ()):
                 rows += read_outcomes(reader, kind, key)
     return [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
@@ -336,7 +343,7 @@ def _operation_in_key(reader: Reader, encoded_key: bytes) -> int:
     match decode_key(encoded_key):
         case (str(stream), int(epoch), str(op_id), *_):
             (row,) = reader.get([identity_key(stream, epoch, op_id)])
-            return row.position if row else 0
+            return tombstones.operation_of(row).position if row else 0
     return 0
 
 
@@ -345,19 +352,15 @@ def read_versions(reader: Reader, row: Row) -> list[Row]:
     rows = [row] if row.position else []
     while rows and (position := superseded(rows[-1].position, rows[-1].record)):
         rows += checked(reader.read_log(position - 1, 1))
-    return rows
+    return [row for row in rows if not isinstance(row.record, PrunedRecord)]  # Retention may just have deleted them.
 
 
 def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
     """Read a step's result or an effect's events, current state first. Return `[]` for any other `kind`."""
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
-    state = read_effect(reader, encoded_key) if kind == "effect" else None
-    return (
-        effect_reading.read_events(reader, state) + effect_reading.read_late_events(reader, encoded_key)
-        if state
-        else []
-    )
+    events = effect_reading.read_current_events(reader, encoded_key, read_effect) if kind == "effect" else []
+    return events and events + effect_reading.read_late_events(reader, encoded_key)
 
 
 def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
@@ -371,7 +374,7 @@ def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
             start = max(start, min(times))
     width = max(1, (now - start) // points)
     events = [("submitted", at) for at in chain(*submitted)]
-    events += [(job.status, job.at) for job in finished if job.handler in handlers]
+    events += [(job.status, job.at) for job in finished if job.handler in handlers and job.result != ERASED]
     counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
     current = _handler_statuses(store, handlers, now)
     unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []

@@ -14,6 +14,7 @@ from journal._core.effects.ledger import advance, follow, read_state, record_of,
 from journal._core.effects.protocol import has_succeeded, running_owner
 from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes import waking_jobs
+from journal._core.log import tombstones
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._limits import PROOF_BYTES_MAX
@@ -28,7 +29,6 @@ from journal._records import (
     VIA_RUN,
     EffectEntry,
     Phase,
-    PrunedRecord,
 )
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
 from journal.errors import (
@@ -160,9 +160,9 @@ def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
 def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
     write = Write()
     for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):  # Another process may have cleared it.
-        write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, row.record.guarantee, 0, reason=reason)]
-        write.rows = [(row.key, None)]
-        write.rewrites = [(row.position, PrunedRecord(row.record.first, row.record.at))]
+        guarantee: Any = tombstones.key_of(row).guarantee
+        write = tombstones.remove_key(row, now)
+        write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, guarantee, 0, reason=reason), *write.records]
     return write
 
 

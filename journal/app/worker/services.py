@@ -16,9 +16,8 @@ from journal._core.jobs.options import POLL_SECONDS
 from journal._core.jobs.queue import Queue
 from journal._core.jobs.schedules import Ticker
 from journal._core.log import outbox
-from journal._core.maintenance import erasure
+from journal._core.maintenance.retention import Retention
 from journal._core.requests import Steps, unconfirmed
-from journal._core.validation import nanoseconds
 from journal._limits import RECONCILE_TIMEOUT_SECONDS
 from journal._records import WorkerRow
 from journal._store import Row, Write
@@ -32,7 +31,7 @@ _OVERDUE_SECONDS: Final = 0.25
 _LIVENESS_SECONDS: Final = 5
 """How often a worker checks whether the other listed workers are alive. That only affects how they share jobs."""
 _RETENTION_SECONDS: Final = 60
-"""The longest pause between searches for expired jobs. Each search reads the jobs that cannot be erased yet."""
+"""The longest pause between searches for expired jobs."""
 
 
 @dataclass(eq=False)
@@ -77,7 +76,6 @@ class Services:
         self._listed: dict[int, WorkerRow] = {}
         self._surveyed_at = self._liveness_at = -math.inf
         self._has_lookups = False
-        self._retention_start = b""
 
     def listing(self) -> list[Service]:
         """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
@@ -98,9 +96,14 @@ class Services:
             Service("lookups", SWEEP_SECONDS, self.request_lookups),
             Service("start of lookups", 0, self.start_lookups),
         ]
-        if (seconds := self._session.registry.retention_seconds) is not None:
-            interval = min(max(seconds, SWEEP_SECONDS), _RETENTION_SECONDS)
-            services.append(Service("retention", interval, partial(self.expire, seconds)))
+        registry = self._session.registry
+        if registry.periods is not None:
+            has_reducer = self._session.handle.hooks.reducer is not None
+            retention = Retention(
+                self._ctx, registry.periods, registry.handlers, registry.callees, has_reducer=has_reducer
+            )
+            interval = min(max(registry.periods.retention / 1e9, SWEEP_SECONDS), _RETENTION_SECONDS)
+            services.append(Service("retention", interval, partial(self.expire, retention)))
         return services
 
     def next_at(self) -> int:
@@ -283,14 +286,12 @@ class Services:
         lanes = [lane for lane, worker in self._queue.foreign_lanes.items() if worker not in workers]
         return any([self._sweep(sweeps.unassign(self._ctx, lane)) for lane in lanes])  # noqa: C419 - all must run
 
-    def expire(self, seconds: float) -> bool:
-        """Erase the jobs that finished more than `seconds` ago. A background worker does one batch at a time."""
-        cutoff = self._ctx.now() - nanoseconds(seconds)
-        while True:
-            steps = erasure.expire(self._ctx, self._session.app.handlers, cutoff, self._retention_start)
-            self._retention_start = self._session.run(steps)
-            if self._is_background or not self._retention_start:
-                return bool(self._retention_start)
+    def expire(self, retention: Retention) -> bool:
+        """Delete what has expired. A background worker does one batch at a time."""
+        if self._is_background:
+            return self._session.run(retention.advance())
+        self._session.run(retention.run_pass())
+        return False
 
 
 def _commit(write: Write) -> Steps[None]:

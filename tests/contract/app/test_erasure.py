@@ -1,4 +1,4 @@
-"""Erasure on request and by `App(retention=...)`."""
+"""Erasure on request, and what `App(retention=...)` leaves of the content."""
 
 import contextlib
 from pathlib import Path
@@ -15,6 +15,7 @@ from journal import (
     IdentityConflictError,
     InvalidCompactionError,
     JobConflictError,
+    JobNotFoundError,
     NotPerformed,
     Uncertain,
 )
@@ -64,20 +65,21 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(mailer: Mailer, 
     assert not is_stored(mailer.location)
     if isinstance(mailer.location, Path):
         j.rebuild()
-    assert admin.job("fulfil", "a").is_erased
+    if how != "retention":
+        assert admin.job("fulfil", "a").is_erased
     assert list(j.read("orders")) == []
     mailer.app.handler("orders", name="new", start="beginning")(lambda order: None)
     mailer.run("b", "letter:bob", "wait:approval")
     assert admin.jobs(handler="new").jobs == []
     with pytest.raises(IdentityConflictError):
         mailer.submit("b")
-    with pytest.raises(JobConflictError):
+    with pytest.raises(JobNotFoundError if how == "retention" else JobConflictError):
         job.result()
     for action, subject in (("letter", "bob"), ("quote", "x")):
         with pytest.raises(EffectPrunedError):
             mailer.actions[action](subject, MARKER)
     assert len(mailer.attempts) == 3
-    assert j.prune_effects(settled_before=mailer.clock() + 1) == 2
+    assert j.prune_effects(settled_before=mailer.clock() + 1) == (0 if how == "retention" else 2)
 
 
 def test_uncertain_effect_outlives_retention_and_stays_uncertain_after_erasure(mailer: Mailer) -> None:
@@ -132,12 +134,12 @@ def test_resend_that_is_requested_during_erasure_keeps_its_arguments(
     assert mailer.attempts == ["bob", "bob"]
 
 
-def test_worker_erases_a_shared_result_when_its_last_job_expires(mailer: Mailer) -> None:
+def test_worker_deletes_a_shared_result_when_its_last_job_expires(mailer: Mailer) -> None:
     mailer.run("a", "mail:bob")
     mailer.recover(DAY - 1)
     assert mailer.run("b", "mail:bob").result() == mailer.fulfil.job("a").result()
     mailer.recover(1)
-    assert [mailer.admin.job("fulfil", name).is_erased for name in "ab"] == [True, False]
+    assert [job.id for job in mailer.app.jobs()] == ["b"]
     assert mailer.mail("bob", "hello") == "hello"
     mailer.clock.advance(DAY)
     with mailer.app.worker():
@@ -198,11 +200,11 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_low_level_effects(mailer
 
 
 def test_operation_of_a_stream_with_a_reducer_is_kept() -> None:
-    mailer = Mailer(":memory:", state=LAST, retention=0)
+    mailer = Mailer(":memory:", state=LAST)
     with contextlib.closing(mailer.app):
         mailer.run("a")
         detail = mailer.admin.job("fulfil", "a")
-        assert (detail.job.result, detail.operation["text"]) == (None, "hello")
+        assert detail.operation["text"] == "hello"
         with pytest.raises(JobConflictError):
             mailer.admin.erase("fulfil", "a", **BY)
 

@@ -1,5 +1,6 @@
 """Pages, actions and access checks, without a browser."""
 
+import contextlib
 import html
 import re
 from typing import Any
@@ -12,6 +13,7 @@ from journal import App, NotPerformed
 from journal.admin import Admin
 from journal.ui import create_app
 from tests.integration.ui.support import LOST, LOST_KEY, PAGES, POISON, mounted
+from tests.support.mailer import Mailer
 
 
 def form(app: App, action: str, **fields: str) -> dict[str, Any]:
@@ -46,6 +48,17 @@ def test_pages_and_actions_on_lmdb(app: App) -> None:
 
 def test_pages_and_actions_on_postgres(postgres_url: str, app: App) -> None:
     check_pages_and_actions(app)
+
+
+def test_pages_work_after_jobs_have_expired() -> None:
+    mailer = Mailer(":memory:", retention=0)
+    with contextlib.closing(mailer.app), mounted(mailer.app) as client:
+        for name in "ab":
+            mailer.run(name, f"mail:{name}")
+        for path in ("", "jobs", "effects?all=1", "search?q=a", "search?q=b"):
+            client.get(path).raise_for_status()
+        for path in ("job?handler=fulfil&id=a", "job?handler=fulfil&id=b", 'effect?key=["mail","a"]'):
+            assert client.get(path).status_code == 404
 
 
 def test_paging_lists_every_row_once(app: App) -> None:

@@ -29,6 +29,7 @@ from tests.support.golden import (
     build_app,
     hex_rows,
     replica_rows,
+    retention_rows,
 )
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, read_rows
@@ -101,11 +102,12 @@ def test_replica_writes_the_golden_rows(path: Path) -> None:
     assert replica_rows(path) == json.loads((DATA / "replica-rows.json").read_text())
 
 
+def test_retention_leaves_the_golden_rows(path: Path) -> None:
+    assert retention_rows(path) == json.loads((DATA / "retention-rows.json").read_text())
+
+
 def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:
-    files = [
-        json.loads(file.read_text())
-        for file in (GOLDEN / "rows.json", DATA / "app-rows.json", DATA / "replica-rows.json")
-    ]
+    files = [json.loads(file.read_text()) for file in (GOLDEN / "rows.json", *DATA.glob("*-rows.json"))]
     records = decode_records(
         bytes.fromhex(value) for rows in files for key, value in rows.items() if key > log_key(0).hex()
     )

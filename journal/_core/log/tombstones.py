@@ -1,0 +1,64 @@
+"""The tombstones that retention leaves in `IDENTITIES` and `PRUNED`, so that nothing runs again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from journal._records import ERASED_PREFIX, ExpiredId, ExpiredKey, OperationRecord, PrunedRecord, TombstoneRecord
+from journal._store import Row, Write, encode, index_keys, tombstone_key
+
+Tombstone = ExpiredId | ExpiredKey
+
+_RECORD_BYTES_MAX: Final = 4_000
+"""A record then fits one page of LMDB. Reading one tombstone decodes all the others of its record."""
+
+
+def pack(tombstones: Iterable[Tombstone], at: int) -> list[TombstoneRecord]:
+    """Return records that hold the tombstones. Those that will be forgotten together share a record."""
+    groups: list[list[Tombstone]] = []
+    free_bytes = 0
+    for tombstone in sorted(tombstones, key=lambda each: each.finished_at):
+        size = len(encode(tombstone))
+        if size > free_bytes:
+            groups.append([])
+            free_bytes = _RECORD_BYTES_MAX
+        groups[-1].append(tombstone)
+        free_bytes -= size
+    return [TombstoneRecord(at, tuple(group)) for group in groups]
+
+
+def operation_of(row: Row[Any]) -> Row[OperationRecord]:
+    """Return the operation of a row in `IDENTITIES`. A deleted one looks as if it had been erased."""
+    if isinstance(row.record, OperationRecord):
+        return row
+    expired: ExpiredId = _find(row)
+    operation = OperationRecord(
+        stream=expired.stream,
+        epoch=expired.epoch,
+        op_id=expired.op_id,
+        actor=expired.actor,
+        at=expired.finished_at,
+        payload_hash=b"",
+        payload=b"",
+        sequence=expired.sequence,
+        fingerprint=ERASED_PREFIX + expired.fingerprint,
+    )
+    return Row(row.key, expired.position, operation)
+
+
+def key_of(row: Row[Any]) -> ExpiredKey | PrunedRecord:
+    """Return the tombstone of a row in `PRUNED`."""
+    return row.record if isinstance(row.record, PrunedRecord) else _find(row)
+
+
+def _find(row: Row[Any]) -> Any:
+    return next(each for each in row.record.tombstones if tombstone_key(each) == row.key)
+
+
+def remove_key(row: Row[Any], at: int) -> Write:
+    """Return the write that removes the tombstone of a row in `PRUNED`, and keeps the others of its record."""
+    removed = key_of(row)
+    others = [each for each in getattr(row.record, "tombstones", ()) if each is not removed]
+    rows = [(key, None) for key in index_keys(row.record)]
+    return Write(records=pack(others, at), rows=rows, rewrites=[(row.position, PrunedRecord(row.position, at))])

@@ -1,0 +1,166 @@
+"""Building one write that deletes records, with a number of reads that does not depend on how many there are.
+
+The reads take no lock and need not see one state. The write therefore guards every row that it deletes, and checks that
+no row has appeared under the prefixes that were passed to `forbid_new_rows`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from journal import _store as store
+from journal._core.log import tombstones
+from journal._records import CONTENT_FIELDS, LogRecord, PrunedRecord
+from journal._store import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys
+
+ROWS_PER_PREFIX_MAX: Final = 512
+"""The rows that are read under one prefix. A job with more calls or events is deleted in several writes."""
+WEIGHT_MAX: Final = 4_096
+"""Bounds the memory of a batch, and how long other writers wait for it. A record weighs 1, plus 1 per 4 KiB."""
+_BYTES_PER_WEIGHT: Final = 4_096
+
+
+class SplitError(Exception):
+    """Raised if a batch is too large, or if one of its records is no longer there. Try a smaller batch."""
+
+
+class Deletion:
+    """Reads rows, and collects the changes of one write.
+
+    Args:
+        reader: The store.
+        at: The current time.
+        is_smallest: Whether the batch cannot be split. It then has no size limit, and may use the reserved space.
+
+    Attributes:
+        weight: The weight of the records that were read.
+    """
+
+    def __init__(self, reader: Reader, at: int, *, is_smallest: bool) -> None:
+        self.reader = reader
+        self.at = at
+        self.weight = 0
+        self._is_smallest = is_smallest
+        self._positions: dict[KeyRange, dict[bytes, int]] = {}
+        self._records: dict[int, LogRecord] = {}
+        self._guards: dict[bytes, int] = {}
+        self._complete: dict[KeyRange, set[bytes]] = {}
+        self._rows: dict[bytes, bytes | None] = {}
+        self._rewrites: dict[int, LogRecord] = {}
+        self._superseded: set[int] = set()
+        self._appended: list[LogRecord] = []
+        self._tombstones: list[tombstones.Tombstone] = []
+
+    # Reading
+
+    def read(self, *, keys: Iterable[bytes] = (), prefixes: Iterable[bytes] = (), listed: Iterable[bytes] = ()) -> None:
+        """Read the rows for later calls of `row` and `rows`, and the prefixes in `listed` only for `keys`."""
+        loaded = [*map(store.key_range, keys), *map(_range_of, prefixes)]
+        ranges = list(dict.fromkeys([*loaded, *map(_range_of, listed)]))
+        self._positions.update(zip(ranges, self.reader.locate(ranges, ROWS_PER_PREFIX_MAX), strict=True))
+        positions = {position for each in loaded for position in self._positions[each].values()}
+        self._records.update(self._load(positions - self._records.keys()))
+
+    def _load(self, positions: Iterable[int]) -> Iterator[tuple[int, LogRecord]]:
+        remaining = sorted(positions)
+        while remaining:
+            rows = list(store.checked(self.reader.read_records(remaining)))
+            self.weight += sum(_weight_of(row.record) for row in rows)
+            if self.weight > WEIGHT_MAX and not self._is_smallest:
+                raise SplitError
+            yield from zip(remaining, (row.record for row in rows), strict=False)
+            remaining = remaining[len(rows) :]
+
+    def row(self, key: bytes) -> Row[Any] | None:
+        """Return a row that was read."""
+        return next(self._rows_in(store.key_range(key)), None)
+
+    def rows(self, prefix: bytes) -> list[Row[Any]]:
+        """Return the rows that were read under a prefix."""
+        return list(self._rows_in(_range_of(prefix)))
+
+    def _rows_in(self, wanted: KeyRange) -> Iterator[Row[Any]]:
+        for key, position in self._positions[wanted].items():
+            record = self._records[position]
+            if key not in index_keys(record):  # Another worker has just deleted it.
+                raise SplitError
+            yield Row(key, position, record)
+
+    def keys(self, prefix: bytes) -> dict[bytes, int]:
+        """Return the position of each row that was listed under a prefix, by key."""
+        return self._positions[_range_of(prefix)]
+
+    # Conditions
+
+    def guard(self, key: bytes, position: int) -> None:
+        """Make the write depend on a row's position, or with 0 on its absence."""
+        self._guards[key] = position
+
+    def forbid_new_rows(self, prefix: bytes, known: Iterable[bytes] | None = None) -> None:
+        """Make the write depend on there being no keys under a prefix but `known`, by default those that were read."""
+        self._complete[_range_of(prefix)] = set(self.keys(prefix) if known is None else known)
+
+    # Changes
+
+    def delete(self, row: Row[Any]) -> None:
+        """Delete a record with its index rows and its earlier versions."""
+        self.guard(row.key, row.position)
+        self._rows.update(dict.fromkeys(index_keys(row.record)))
+        self.prune(row.position)
+        self._superseded.add(store.superseded(row.position, row.record))
+
+    def prune(self, position: int) -> None:
+        """Delete a record that has no index rows, and no earlier version that stays."""
+        self.rewrite(position, PrunedRecord(position, self.at))
+
+    def rewrite(self, position: int, record: LogRecord) -> None:
+        """Replace a record."""
+        self._rewrites[position] = record
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        """Put a data row, or delete it with `None`."""
+        self._rows[key] = value
+
+    def append(self, record: LogRecord) -> None:
+        """Append a record."""
+        self._appended.append(record)
+
+    def add_tombstone(self, tombstone: tombstones.Tombstone) -> None:
+        """Add a tombstone."""
+        self._tombstones.append(tombstone)
+
+    def finish(self) -> Decision | None:
+        """Return the decision that makes the changes, or `None` if there are none. Its `answer` is whether it did."""
+        positions = self._superseded
+        while positions := positions - {0}:
+            earlier = set()
+            for position, record in self._load(positions):
+                self.prune(position)
+                earlier.add(store.superseded(position, record))
+            positions = earlier
+        if not self._rows and not self._rewrites:
+            return None
+        write = Write(
+            guards=self._guards,
+            records=[*self._appended, *tombstones.pack(self._tombstones, self.at)],
+            rows=list(self._rows.items()),
+            space_class=SpaceClass.CLEANUP if self._is_smallest else SpaceClass.NEW_WORK,
+            rewrites=sorted(self._rewrites.items()),
+            answer=True,
+        )
+        return Decision(lambda reader, _: Write() if self._has_new_rows(reader) else write)
+
+    def _has_new_rows(self, reader: Reader) -> bool:
+        limit = max(map(len, self._complete.values()), default=0) + 1
+        found = reader.locate(list(self._complete), limit)
+        return any(rows.keys() - known for rows, known in zip(found, self._complete.values(), strict=True))
+
+
+def _range_of(prefix: bytes) -> KeyRange:
+    return prefix, store.prefix_end(prefix)
+
+
+def _weight_of(record: LogRecord) -> int:
+    content = getattr(record, CONTENT_FIELDS.get(type(record), "payload"), None) or b""
+    return 1 + len(content) // _BYTES_PER_WEIGHT
