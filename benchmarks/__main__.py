@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.measure import Options
 
-SUITES = ("cpu", "logs", "scale", "peers", "jobs", "flow", "backlog", "postgres", "split")
+SUITES = ("cpu", "logs", "scale", "peers", "jobs", "flow", "backlog", "retention", "postgres", "split")
 
 
 def main() -> None:

@@ -163,4 +163,31 @@ def threads(new_url: NewUrl) -> Iterator[Count]:
         yield Count("Threads for 1,000 gathered async steps", job.result() - before + 1, 19)
 
 
-MEASURES = (per_job, resume, handlers, lost_claims, threads)
+def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
+    """Delete jobs that have slept and have a job-scope key, a shared key and a limit. Then forget them."""
+    clock = ManualClock()
+    app = App(new_url(), concurrency=1, clock=clock, retention=60, forget_after=120)
+    with _polls_held_still(), contextlib.closing(app):
+        charge = app.effect(name="charge", limit=app.limit("provider", rate=(jobs, 1)))(lambda number: number)
+        mail = app.effect(name="mail", key=lambda number: number)(lambda number: number)
+
+        @app.handler
+        def work(number: int) -> None:
+            charge(number)
+            app.sleep("nap", 1)
+            mail(number)
+
+        work.submit_all((str(number), number) for number in range(jobs))
+        app.recover()
+        clock.advance(1)
+        app.recover()
+        total = 0
+        for _ in range(2):
+            clock.advance(60)
+            total += _statements(app.recover).total()
+        if app.journal.stats().operations != 1:
+            raise AssertionError("the jobs were not forgotten")
+    yield Count("Round trips per job to delete and forget it", total / jobs, 0.5)
+
+
+MEASURES = (per_job, resume, deletion, handlers, lost_claims, threads)

@@ -6,15 +6,17 @@ import shutil
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from journal import JobInfo
+from journal._core.maintenance import retention
 from journal._storage.lmdb.store import LmdbStore
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Workspace
-from tests.faults.crash.support.shop import Shop, Version, deliveries, finish
+from tests.faults.crash.support.shop import DAY_SECONDS, Shop, Version, deliveries, finish
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 killed_or_resumed = pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "resumed"])
@@ -178,6 +180,47 @@ def test_job_killed_during_a_deployment_is_finished_by_code_that_fits(
 
     for crashed, _ in at_each_commit(processes, workspace, act, meanwhile):
         assert_fulfilled_once(crashed, *finish(crashed, second, first))
+
+
+def expire(workspace: Workspace, day: int) -> None:
+    """Delete two jobs per commit. Jobs finish on day 2, expire on day 3, and are forgotten on day 10."""
+    periods: dict[str, Any] = {"retention": DAY_SECONDS, "forget_after": 8 * DAY_SECONDS}
+    with patch.object(retention, "BATCH_ROWS_MAX", 2), Shop(workspace, day=day, **periods) as shop:
+        shop.app.recover()
+
+
+def submit_and_approve(workspace: Workspace, orders: str, day: int) -> None:
+    with Shop(workspace, day=day) as shop:
+        shop.app.journal.append_all("orders", [(order, order) for order in orders])
+        for job in shop.app.jobs(status="pending"):
+            shop.fulfil.job(job.id).deliver("approval", True)
+        for _ in range(2):
+            shop.app.recover()
+            shop.day += 1
+
+
+@killed_or_resumed
+@pytest.mark.parametrize("day", [3, 10], ids=["deleting", "forgetting"])
+def test_deletion_stopped_at_any_commit_runs_nothing_again_before_forget_after(
+    processes: Processes, workspace: Workspace, is_killed: bool, day: int
+) -> None:
+    def submit_again(raced: Workspace) -> None:
+        with Shop(raced) as shop:
+            assert list(shop.app.journal.verify()) == []
+        expire(raced, day)
+        submit_and_approve(raced, "abcde", day)
+
+    submit_and_approve(workspace, "abcde", day=1)
+    if day == 10:
+        expire(workspace, day=3)
+
+    for raced, _ in at_each_commit(processes, workspace, partial(expire, day=day), submit_again, is_killed=is_killed):
+        jobs = finish(raced, "old")
+
+        new = "abcd" if day == 10 else ""  # A stream's last ID is never forgotten.
+        assert [(job.id, job.status) for job in jobs] == [(order, "completed") for order in new]
+        for order in "abcde":
+            assert list(map(len, deliveries(raced, order))) == [1 + (order in new)] * 3
 
 
 def work_until_killed(workspace: Workspace, version: Version, crash_at: int) -> None:

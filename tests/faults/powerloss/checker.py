@@ -22,7 +22,8 @@ from journal._codec.keys import decode_key
 from journal._records import CursorRow, EffectEntry, OperationRecord, StepRecord
 from journal._storage.lmdb import files, format as layout, pages
 from journal._store import CURSORS
-from tests.faults.powerloss.recipients import Recipients
+from tests.faults.powerloss.expiry import repeated_jobs
+from tests.faults.powerloss.recipients import STREAM, Recipients
 from tests.faults.powerloss.trace import Mark
 from tests.support.lmdb_files import read_rows
 
@@ -36,6 +37,7 @@ class Expectations:
         self.proofs: dict[str, str] = {}
         self.steps: set[str] = set()
         self.cursor = 0
+        self.finished_jobs: set[str] = set()
         self.requests: Counter[str] = Counter()
         self.deliveries: Counter[str] = Counter()
 
@@ -53,6 +55,10 @@ class Expectations:
                 self.proofs[json.dumps(key)] = proof
             case ["stepped", str(name)]:
                 self.steps.add(name)
+            case ["finished", str(name)]:
+                self.finished_jobs.add(name)
+            case ["may forget", str(name)]:
+                self.finished_jobs.remove(name)
             case ["rejected", str()]:
                 pass
             case ["saved", int(cursor)]:
@@ -95,9 +101,10 @@ class Checker:
             yield f"cannot read the journal: {type(error).__name__}: {error}"
             return
         yield from _missing(expectations, contents)
-        pair = contents.digest, json.dumps(sorted(expectations.deliveries.items()))
+        finished = sorted(expectations.finished_jobs)
+        pair = contents.digest, json.dumps([sorted(expectations.deliveries.items()), finished])
         if pair not in self._recovered:
-            self._recovered[pair] = list(_recovery_violations(self._location, expectations.deliveries.copy()))
+            self._recovered[pair] = list(_recovery_violations(self._location, expectations.deliveries.copy(), finished))
             self.state_count += 1
         yield from self._recovered[pair]
 
@@ -149,7 +156,7 @@ def _missing(expectations: Expectations, contents: Contents) -> Iterator[str]:
         yield f"cursor {expectations.cursor} was saved and is {contents.cursor}"
 
 
-def _recovery_violations(location: Path, deliveries: Counter[str]) -> Iterator[str]:
+def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs: list[str]) -> Iterator[str]:
     """Recover a copy of the image twice and yield the violations."""
     copy = location.with_name("recovered")
     shutil.copytree(location, copy)
@@ -157,14 +164,17 @@ def _recovery_violations(location: Path, deliveries: Counter[str]) -> Iterator[s
     try:
         with contextlib.closing(journal.open(copy)) as j:
             yield from (f"verify: {finding}" for finding in j.verify())
-            first, second = (j.recover(j.floor(), intents=recipients.intents, on_uncertain="accept") for _ in range(2))
+            first, second = (
+                j.recover(j.floor(), stream=STREAM, intents=recipients.intents, on_uncertain="accept") for _ in range(2)
+            )
             if first.stopped or second.stopped or second.ran or second.reconciled:
                 yield f"the first recovery returned {first!r} and the second {second!r}"
             uncertain = {json.dumps(record.key) for record in j.effects(phase="uncertain")}
-            for committed in j.read(after=j.floor()):
+            for committed in j.read(STREAM, after=j.floor()):
                 name = json.dumps(committed.effect_key(committed.operation["kind"]))
                 if deliveries[name] != 1 and not (deliveries[name] == 0 and name in uncertain):
                     yield f"{name} was delivered {deliveries[name]} times"
+        yield from repeated_jobs(copy, finished_jobs)
     except journal.JournalError as error:
         yield f"cannot recover the journal: {type(error).__name__}: {error}"
     finally:

@@ -1,4 +1,4 @@
-"""The traced workload: appends, effects, recovery, compaction, concurrent callers, a restart and a vacuum.
+"""The traced workload: appends, effects, recovery, compaction, concurrent callers, a restart, a vacuum and retention.
 
 Usage: `python -m tests.faults.powerloss.workload DIRECTORY SEED [FAULT]`. Each acknowledgement and request is marked in
 the trace. `FAULT` injects a bug that the checker must detect.
@@ -22,6 +22,7 @@ import lmdb
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
 from tests.faults.crash.support.recipient import KINDS
+from tests.faults.powerloss.expiry import expire_jobs
 from tests.faults.powerloss.recipients import STREAM, Recipients
 from tests.faults.powerloss.trace import MARKS, mark
 
@@ -77,7 +78,7 @@ class Service:
     def recover(self) -> None:
         """Recover and save the cursor."""
         settled = self._journal.recover(self._journal.floor(), intents=self._recipients.intents, on_uncertain="accept")
-        self._journal.save_cursor("recovered", settled)
+        self._journal.save_cursor("recovered", settled, stream=STREAM)
         self._emit("saved", int(settled))
 
 
@@ -112,6 +113,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         service.recover()
         j.vacuum()
         service.append("last", kind="queryable")
+    expire_jobs(directory, emit)
 
 
 def main(directory: str, seed: str, fault: str = "") -> None:

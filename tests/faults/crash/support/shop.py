@@ -18,9 +18,13 @@ Version = Literal["old", "async", "new"]
 class Shop(contextlib.AbstractContextManager["Shop"]):
     """The app in one process. Its clock stands at `day`."""
 
-    def __init__(self, workspace: Workspace, version: Version = "old", *, day: int = 1, concurrency: int = 1) -> None:
+    def __init__(
+        self, workspace: Workspace, version: Version = "old", *, day: int = 1, concurrency: int = 1, **options: Any
+    ) -> None:
         self.workspace, self.version, self.day = workspace, version, day
-        app = self.app = App(workspace.path, concurrency=concurrency, clock=lambda: self.day * DAY_SECONDS * 10**9)
+        app = self.app = App(
+            workspace.path, concurrency=concurrency, clock=lambda: self.day * DAY_SECONDS * 10**9, **options
+        )
         effects = [self._declare(kind) for kind in (KINDS[::-1] if version == "new" else KINDS)]
 
         @app.step
