@@ -99,7 +99,8 @@ def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
 def _unreported_intent(reader: Reader, state: Row) -> Row[EffectEntry] | None:
     """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
     events = read_events(reader, state)
-    last = next(row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    attempts = (row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    last = next(attempts, state)  # An effect that `recover` passed may never have been attempted.
     late = [(row.record.owner, row.record.attempts) for row in read_late_events(reader, state.record.key)]
     if last.record.phase is not INTENT or (last.record.owner, last.record.attempts) in late:
         return None
