@@ -20,7 +20,8 @@ class Service:
 
     def __init__(self, location: Path | str, **options: Any) -> None:
         self.location, self.clock = location, ManualClock()
-        self.app = app = App(location, clock=self.clock, concurrency=1, retention=DAY, **options)
+        concurrency = 64 if isinstance(location, str) else 1  # whichever is faster
+        self.app = app = App(location, clock=self.clock, concurrency=concurrency, retention=DAY, **options)
         effects = [app.effect(name=name)(lambda _order: os.urandom(12).hex()) for name in ("charge", "mail")]
 
         @app.handler("orders")

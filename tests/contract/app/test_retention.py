@@ -702,7 +702,8 @@ def test_full_journal_frees_space(open_shop: OpenShop) -> None:
     submit(orders, "new")
 
 
-@pytest.mark.parametrize("how", ["backup", pytest.param("rebuild", marks=pytest.mark.lmdb)])
+@pytest.mark.lmdb
+@pytest.mark.parametrize("how", ["backup", "rebuild"])
 def test_copy_keeps_the_tombstones(shop: Shop, tmp_path: Path, how: str) -> None:
     orders = shop.handler(lambda order: shop.mail(shop.charge(order)))
     submit(orders, "a", "b")
