@@ -102,6 +102,7 @@ nav:
       - production/incidents.md
       - production/ui.md
       - production/observe.md
+      - production/retention.md
       - production/back-up.md
       - production/storage-errors.md
       - production/performance.md

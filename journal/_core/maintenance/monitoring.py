@@ -18,6 +18,7 @@ from journal._core.effects.ledger import is_open, read_effect, read_state, recor
 from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.changes import is_repeated_by_job, is_resend_due, is_resendable, newest_first
 from journal._core.jobs.reading import info_of
+from journal._core.log import tombstones
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.entries import log_entry
 from journal._core.validation import check_int
@@ -197,7 +198,9 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     """Return a job with its operation and its calls. See `Admin.job`."""
     job, key = row.record, keys.key_of(row.record)
     operation = _read_operation(store, job.operation)
-    rows: list[Row] = [*filter(None, [operation]), *read_versions(store, row), *scan_all(store, EVENTS + key)]
+    if operation is None:
+        raise JobNotFoundError(job.handler, job.op_id, "expired")
+    rows: list[Row] = [operation, *read_versions(store, row), *scan_all(store, EVENTS + key)]
     calls = sorted(job_reading.read_calls(store, job), key=attrgetter("position"))
     effects = []
     for call in calls:
@@ -212,7 +215,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     missing_call, new_call = _diverging_calls(job, by_id)
     return JobDetail(
         job=info_of(row),
-        operation=decode_json(operation.record.payload or b"null") if operation else None,
+        operation=decode_json(operation.record.payload or b"null"),
         is_erased=job.result == ERASED,
         effects=effects,
         timeline=[log_entry(each) for each in sorted(rows, key=attrgetter("position"))],
@@ -255,10 +258,11 @@ def _diverging_calls(job: JobRecord, calls: dict[Any, CallRecord]) -> tuple[Call
 
 def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
     """Return the log entries that concern an operation ID. See `Admin.timeline`."""
-    rows = []
+    rows: list[Row] = []
     for stream in [row.key[1:].decode() for row in checked(scan_all(reader, STREAMS))]:
         if operation := reader.get([identity_key(stream, read_stream(reader, stream)[0].number, op_id)])[0]:
-            rows.append(operation)
+            operation = tombstones.operation_of(operation)
+            rows += checked(reader.read_log(operation.position - 1, 1))
             for kind, key in linked_outcomes(reader, stream).get(operation.position, ()):
                 rows += read_outcomes(reader, kind, key)
     return [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
@@ -286,7 +290,7 @@ def _operation_in_key(reader: Reader, encoded_key: bytes) -> int:
     match decode_key(encoded_key):
         case (str(stream), int(epoch), str(op_id), *_):
             (row,) = reader.get([identity_key(stream, epoch, op_id)])
-            return row.position if row else 0
+            return tombstones.operation_of(row).position if row else 0
     return 0
 
 
@@ -305,10 +309,9 @@ def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
     """Read a step's result or an effect's events, current state first. Return `[]` for any other `kind`."""
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
-    state = read_effect(reader, encoded_key) if kind == "effect" else None
-    if state is None:
+    rows: list[Row] = effect_reading.read_current_events(reader, encoded_key, read_effect) if kind == "effect" else []
+    if not rows:
         return []
-    rows = effect_reading.read_events(reader, state)
     for late in effect_reading.read_late_events(reader, encoded_key):
         rows += read_versions(reader, late)
     return rows

@@ -15,6 +15,7 @@ from journal._core.effects.ledger import advance, follow, read_state, record_of,
 from journal._core.effects.protocol import has_succeeded, running_owner
 from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes import waking_jobs
+from journal._core.log import tombstones
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._limits import PROOF_BYTES_MAX
@@ -29,7 +30,6 @@ from journal._records import (
     VIA_RUN,
     EffectEntry,
     Phase,
-    PrunedRecord,
 )
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
 from journal.errors import (
@@ -118,7 +118,8 @@ def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
 def _unreported_intent(reader: Reader, state: Row) -> Row[EffectEntry] | None:
     """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
     events = read_events(reader, state)
-    last = next(row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    attempts = (row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    last = next(attempts, state)  # An effect that `recover` passed may never have been attempted.
     late = [(row.record.owner, row.record.attempts) for row in read_late_events(reader, state.record.key)]
     if last.record.phase is not INTENT or (last.record.owner, last.record.attempts) in late:
         return None
@@ -181,9 +182,9 @@ def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
 def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
     write = Write()
     for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):  # Another process may have cleared it.
-        write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, row.record.guarantee, 0, reason=reason)]
-        write.rows = [(row.key, None)]
-        write.rewrites = [(row.position, PrunedRecord(row.record.first, row.record.at))]
+        guarantee: Any = tombstones.key_of(row).guarantee
+        write = tombstones.remove_key(row, now)
+        write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, guarantee, 0, reason=reason), *write.records]
     return write
 
 

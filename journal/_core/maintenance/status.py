@@ -14,14 +14,14 @@ from journal._admin_values import Activity, HandlerStatus, Pause, RunningCall, S
 from journal._core.jobs import late_successes, reading as job_reading
 from journal._core.jobs.pauses import read_pauses, read_saved_effects
 from journal._core.jobs.reading import info_of, read_handlers
-from journal._core.log import outbox
+from journal._core.log import outbox, tombstones
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
 from journal._core.maintenance.flow_status import FindZone, limit_statuses, schedule_statuses
 from journal._core.maintenance.monitoring import effect_detail, needing_attention
 from journal._core.maintenance.search import recorded_from
 from journal._job_keys import FINISH_TIMES, status_prefix
-from journal._records import INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
+from journal._records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
 from journal._store import (
     OPEN,
     OUTBOX,
@@ -158,7 +158,7 @@ def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
         return len(first)
     job = first[-1]
     (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
-    later = read_stream(reader, job.stream)[1] - operation.record.sequence if operation else 0
+    later = read_stream(reader, job.stream)[1] - tombstones.operation_of(operation).record.sequence if operation else 0
     for status in STATUSES:
         later -= sum(
             1 for _ in recorded_from(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1)
@@ -177,7 +177,7 @@ def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
             start = max(start, min(times))
     width = max(1, (now - start) // points)
     events = [("submitted", at) for at in chain(*submitted)]
-    events += [(job.status, job.at) for job in finished if job.handler in handlers]
+    events += [(job.status, job.at) for job in finished if job.handler in handlers and job.result != ERASED]
     counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
     current = _handler_statuses(store, handlers, now)
     unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
