@@ -158,6 +158,8 @@ class Execution(Recorder):
         self.running.add(steps)
         try:
             self.check()
+            if self._notes:  # A task that the handler cancelled just before this call has only ended since.
+                notes = [note for note in self._notes.copy().values() if note in notes or _is_cancellation(note)]
             if notes:
                 yield from self._save_notes(turn, notes)
             return (yield from steps)
@@ -462,6 +464,10 @@ def describe_call(call: CallRecord) -> str:
     if call.kind == "submit":
         return f"the submission of {key[1]!r} to {call.name!r}"
     return f"effect {key!r}"
+
+
+def _is_cancellation(note: Update) -> bool:
+    return "cancelled_after" in note.fields
 
 
 def _precedence(ending: Ending) -> tuple[bool, bool, int]:

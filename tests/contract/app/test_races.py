@@ -1,7 +1,27 @@
 """Interleavings that the simulation and the random handlers have found."""
 
-from journal import App
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from journal import App, NotPerformed
+from journal.testing import ManualClock, fast_forward
 from tests.support.rows import before_call
+from tests.support.stubs import Stub
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def app(path: Path, clock: ManualClock) -> Iterator[App]:
+    with contextlib.closing(App(path, clock=clock)) as app:
+        yield app
 
 
 def other_process(app: App) -> App:
@@ -21,3 +41,31 @@ def test_handler_that_another_process_saves_meanwhile_is_accepted(app: App) -> N
     app.recover()
 
     assert job.result(0) == "ann"
+
+
+def test_late_task_stays_cancelled_if_the_fallback_is_retried(app: App, clock: ManualClock) -> None:
+    has_timed_out, refunds = asyncio.Event(), Stub(NotPerformed(), None)
+
+    @app.effect
+    async def check(order: str) -> None:
+        await has_timed_out.wait()
+
+    @app.effect
+    async def refund(order: str) -> None:
+        has_timed_out.set()
+        refunds()
+
+    @app.handler
+    async def fulfil(order: str) -> str:
+        task = asyncio.create_task(check(order))
+        done, _ = await asyncio.wait([task], timeout=0.05)
+        if done:
+            return "shipped"
+        task.cancel()
+        await refund(order)
+        return "refunded"
+
+    job = fulfil.submit("1", id="1")
+    fast_forward(app, clock)
+
+    assert job.result(0) == "refunded"
