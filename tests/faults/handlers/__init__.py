@@ -1,0 +1,1 @@
+"""Random handlers, which check that a job never acts on two paths."""
