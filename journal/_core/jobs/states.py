@@ -37,6 +37,8 @@ _STATUS_FIELDS: Final[dict[str, Any]] = {
     "is_isolated": False,
 }
 """The `JobRecord` fields that apply only to the current status, with the values to which `change` resets them."""
+_NO_POSITION: Final = 1 << 62
+"""A guard that no row matches."""
 
 
 def supersede(row: Row[Any], at: int, **fields: Any) -> Write:
@@ -80,7 +82,8 @@ def fresh_budgets(job: JobRecord) -> dict[str, Any]:
 def combine(writes: Iterable[Write]) -> Write:
     """Return one atomic write with the contents of several, and the highest of their space classes.
 
-    If several writes supersede the same record, as when two topics wake one job, only the first is kept.
+    If several writes supersede the same record, as when two topics wake one job, only the first is kept. If they expect
+    different versions of a row, one of them is out of date, so the result conflicts.
     """
     guards: dict[bytes, int] = {}
     records: list[Any] = []
@@ -93,7 +96,9 @@ def combine(writes: Iterable[Write]) -> Write:
         if previous > 0 and previous in superseded:
             continue
         superseded.add(previous)
-        guards.update(write.guards)
+        for key, position in write.guards.items():
+            if guards.setdefault(key, position) != position:
+                guards[key] = _NO_POSITION
         records += write.records
         rows += write.rows
         basis.update(write.basis or ())

@@ -69,3 +69,20 @@ def test_late_task_stays_cancelled_if_the_fallback_is_retried(app: App, clock: M
     fast_forward(app, clock)
 
     assert job.result(0) == "refunded"
+
+
+def test_debounced_job_that_two_workers_record_does_not_supersede_itself(app: App, clock: ManualClock) -> None:
+    other_worker = Stub(app.recover, None)
+
+    def document_of(document: str) -> str:
+        other_worker()
+        return document
+
+    @app.handler(ordered_by=document_of, debounce=60)
+    def index(document: str) -> str:
+        return "indexed"
+
+    job = index.submit("a", id="1")
+    fast_forward(app, clock)
+
+    assert job.result(0) == "indexed"
