@@ -328,6 +328,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         sources: The topics that `wait_any`, `wait_all` or `Job.result` waits for.
         answer: The final answer, or `None`. For `wait_for`, the position of the value; for `wait_any` and `wait_all`,
             indexes into `sources`; for a `patch`, 0 or 1; for a `submit`, the epoch. It is empty after a timeout.
+        checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
     """
 
     job: bytes
@@ -358,6 +359,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     traceback: str | None = None
     sources: tuple[bytes, ...] = ()
     answer: tuple[int, ...] | None = None
+    checked_restore: int = 0
 
 
 class EventRecord(Stored, frozen=True, tag=9):

@@ -163,7 +163,9 @@ class JobCall(AppCall):
             is_older = mark is not None and (
                 not mark.confirmed_at or (job.root or job.operation) <= mark.confirmed_head
             )
-            if mark is not None and is_older and (state is None or state.position <= mark.head):
+            known = self._execution.history.record_of(self._record)
+            is_checked = mark is not None and known is not None and known.checked_restore == mark.at
+            if mark is not None and is_older and not is_checked and (state is None or state.position <= mark.head):
                 self._restore = mark
                 self.probes = state is None or not ledger.is_open(state)
         return state
@@ -266,6 +268,8 @@ class JobCall(AppCall):
             raise self._execution.wait("restored")
         if self.call.intent.reconcile is not None:
             self._check_grace_after_restore(mark, started_at)
+            # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
+            yield from self._execution.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
         self.probes, self._restore = False, None
 
     def _check_grace_after_restore(self, mark: RestoredRow, asked_at: int) -> None:

@@ -36,6 +36,7 @@ def test_handler_that_another_process_saves_meanwhile_is_accepted(app: App) -> N
         return name
 
     other = other_process(app)
+    app.effect(name="mail")(greet)
     before_call(app.journal, "get", lambda: other.handler(greet).submit("ann", id="1"))
     job = app.handler(greet).job("1")
     app.recover()
@@ -86,3 +87,31 @@ def test_debounced_job_that_two_workers_record_does_not_supersede_itself(app: Ap
     fast_forward(app, clock)
 
     assert job.result(0) == "indexed"
+
+
+@pytest.mark.lmdb
+def test_lookup_after_a_restore_leaves_the_rate_limit_to_the_attempt(
+    app: App, clock: ManualClock, tmp_path: Path
+) -> None:
+    lookup = Stub(NotPerformed())
+
+    @app.effect(limit=app.limit("provider", rate=(1, 60)))
+    def charge(order: str) -> str:
+        return "charged"
+
+    charge.reconcile(lambda: lookup())  # noqa: PLW0108 - a lookup names its arguments
+
+    @app.handler
+    def fulfil(order: str) -> str:
+        return charge(order)
+
+    job = fulfil.submit("1", id="1")
+    app.journal.backup(tmp_path / "copy")
+    with app.override(tmp_path / "copy"):
+        app.journal.confirm_restored()
+        clock.advance(3_600)
+        app.recover()
+        clock.advance(60)
+        app.recover()
+
+        assert (job.result(0), lookup.count) == ("charged", 1)
