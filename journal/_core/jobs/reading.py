@@ -343,12 +343,13 @@ def has_backlog(stream_row: Row[Any] | None, cursor_row: Row[Any] | None) -> boo
 def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
     """Return the position of the operation of each handler's oldest unfinished job, if it has one.
 
-    `streams` maps the handlers to their streams. Handlers with few unfinished jobs share one read.
+    `streams` maps the handlers to their streams. Handlers with few unfinished jobs share one read. Outside a
+    `Decision`, a job that changes meanwhile may be missed.
     """
     positions: dict[str, list[int]] = {name: [] for name in streams}
     for name in with_backlog(reader, streams):
         positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, streams[name], 1), 1)]
-    for status in records.UNFINISHED * 2:  # The second pass finds a job whose status changed during the first.
+    for status in records.UNFINISHED:
         start = prefix = keys.JOB_STATUSES + keys.name_key(status)
         limit = 1
         while rows := reader.scan(start, store.prefix_end(prefix), limit):
@@ -359,6 +360,18 @@ def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
             last = rows[-1].key
             start = max(store.prefix_end(last[:-8] or prefix), last + b"\x00")  # Skip the rest of that handler.
     return {name: min(found) for name, found in positions.items() if found}
+
+
+def finished_through(reader: Reader, streams: dict[str, str]) -> int:
+    """Return a position through which all jobs of some handlers are finished, even while other workers change them."""
+    head = after = reader.head()
+    positions = [head + 1, *first_unfinished(reader, streams).values()]
+    end = reader.head()
+    while after < end and (rows := reader.read_log(after, PAGE_RECORDS)):
+        jobs = (row.record for row in rows if isinstance(row.record, JobRecord))
+        positions += [job.operation for job in jobs if job.handler in streams and job.status in records.UNFINISHED]
+        after = rows[-1].position
+    return min(positions) - 1
 
 
 def check_finished(reader: Reader, stream: str, through: int) -> None:

@@ -119,12 +119,10 @@ class Dispatcher:
                 service.due_at = -math.inf
 
     def _summary(self, shift: _Shift) -> Recovered:
-        store = shift.session.ctx.store
-        head = store.head()
         streams = {name: handler.stream for name, handler in shift.queue.handlers.items()}
-        first = min(reading.first_unfinished(store, streams).values(), default=head + 1)
+        cursor = Cursor(reading.finished_through(shift.session.ctx.store, streams))
         left = list(self._statuses.values())
-        return Recovered(Cursor(min(head, first - 1)), self._completed, left.count("waiting"), left.count("parked"))
+        return Recovered(cursor, self._completed, left.count("waiting"), left.count("parked"))
 
     def next_due(self, *, with_ticks: bool) -> int | None:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""

@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 
 from journal import App, NotPerformed
+from journal._core.jobs.states import supersede
+from journal._job_keys import JOB_STATUSES, JOBS, name_key
+from journal._store import Pending, Row, prefix_end
 from journal.testing import ManualClock, fast_forward
 from tests.support.rows import before_call
 from tests.support.stubs import Stub
@@ -115,3 +118,24 @@ def test_lookup_after_a_restore_leaves_the_rate_limit_to_the_attempt(
         app.recover()
 
         assert (job.result(0), lookup.count) == ("charged", 1)
+
+
+def test_cursor_stays_before_a_job_whose_status_keeps_changing(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    @app.handler
+    def fulfil(order: str) -> None:
+        app.wait_for("approval")
+
+    def scan_after_change(start: bytes, end: bytes, limit: int) -> list[Row]:
+        (row,) = scan(JOBS, prefix_end(JOBS), 1)
+        if start.startswith(JOB_STATUSES + name_key(row.record.status)):
+            other = "parked" if row.record.status == "waiting" else "waiting"
+            app.journal._handle.group.commit([Pending(supersede(row, row.record.at, status=other))])
+        return scan(start, end, limit)
+
+    job = fulfil.submit("1", id="1")
+    app.recover()
+    store = app.journal._store
+    scan = store.scan
+    monkeypatch.setattr(store, "scan", scan_after_change)
+
+    assert app.recover().cursor < job.info().operation_position
