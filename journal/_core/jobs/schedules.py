@@ -30,7 +30,7 @@ _LOOKBACK_TICKS_MAX: Final = 10_000
 
 
 class _ChangedError(Exception):
-    """Another worker has moved the schedule, or it was paused."""
+    """Another worker has moved the schedule, or it is held back."""
 
 
 def ticks_after(spec: ScheduleSpec, after: int) -> Iterator[int]:
@@ -162,7 +162,8 @@ class Ticker:
         moved.guards[keys.pause_key("handler", handler.name)] = 0
 
         def commit(request: Write | Decision, _: list[OperationRecord]) -> Steps[Any]:
-            result = yield append.extended(request, moved)
+            whole = append.extended(request, moved)
+            result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
             if not isinstance(result, Conflict):
                 return result
             schedule, pause = result.rows[-2:]
@@ -193,9 +194,17 @@ def _is_held_back(reader: Reader, handler: HandlerSpec, spec: ScheduleSpec) -> b
         return False
     if next(reading.unrecorded_jobs(reader, handler.name, handler.stream, 1), None):
         return True
-    # The second pass finds a job whose status changed during the first.
-    prefixes = [keys.status_prefix(status, handler.name) for status in ("pending", "running", "waiting") * 2]
+    prefixes = [keys.status_prefix(status, handler.name) for status in ("pending", "running", "waiting")]
     return any(reading.first_rows(reader, prefix, 1) for prefix in prefixes)
+
+
+def _unless_held_back(
+    request: Write | Decision, handler: HandlerSpec, spec: ScheduleSpec, reader: Reader, cache: dict[Any, Any]
+) -> Write:
+    """Check again in the commit. Separate reads can miss a job that is submitted, or whose status changes."""
+    if _is_held_back(reader, handler, spec):
+        raise _ChangedError
+    return request.decide(reader, cache) if isinstance(request, Decision) else request
 
 
 def _without_operation(reader: Reader, stream: str, ticks: list[int]) -> list[int]:

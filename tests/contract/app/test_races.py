@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from journal import App, NotPerformed
 from journal._core.jobs.states import supersede
+from journal._core.log import append
 from journal._job_keys import JOB_STATUSES, JOBS, name_key
 from journal._store import Pending, Row, prefix_end
 from journal.testing import ManualClock, fast_forward
@@ -139,3 +142,23 @@ def test_cursor_stays_before_a_job_whose_status_keeps_changing(app: App, monkeyp
     monkeypatch.setattr(store, "scan", scan_after_change)
 
     assert app.recover().cursor < job.info().operation_position
+
+
+def test_tick_does_not_overlap_a_job_that_appears_just_before_its_commit(
+    app: App, clock: ManualClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    @app.schedule(60, overlap=False)
+    def report(at: datetime) -> None:
+        app.wait_for("approval")
+
+    def append_after_other_job(*arguments: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        report.submit(datetime(2020, 1, 1, tzinfo=UTC), id="by hand")
+        return append.append(*arguments, **options)
+
+    app.recover()
+    clock.advance(60)
+    monkeypatch.setattr(append, "append", append_after_other_job)
+    app.recover()
+
+    assert [job.id for job in app.jobs()] == ["by hand"]
