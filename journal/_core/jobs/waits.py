@@ -239,7 +239,10 @@ def _gather(
     """Wait for sources, record the answer, and return the topics in it."""
     while True:
         is_due = _is_due(execution, call)
-        ready = yield Read(partial(topics.read_ready, inbox=execution.history.inbox, topics=wanted))
+        read = Read(partial(topics.read_ready, inbox=execution.history.inbox, topics=wanted))
+        ready = yield read
+        if not needs_all and topics.event_names(ready) and len(wanted) > 1:
+            ready = yield read  # Each event is read separately, so an earlier source may have been missed.
         missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
         if is_due or not missing or (ready and not needs_all):
             break

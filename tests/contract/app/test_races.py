@@ -11,6 +11,7 @@ import pytest
 
 from journal import App, NotPerformed
 from journal._core.jobs.states import supersede
+from journal._core.jobs.topics import Inbox
 from journal._core.log import append
 from journal._job_keys import JOB_STATUSES, JOBS, name_key
 from journal._store import Pending, Row, prefix_end
@@ -162,3 +163,25 @@ def test_tick_does_not_overlap_a_job_that_appears_just_before_its_commit(
     app.recover()
 
     assert [job.id for job in app.jobs()] == ["by hand"]
+
+
+def test_wait_any_returns_a_job_that_finished_between_its_reads(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    @app.handler
+    def pack(order: str) -> None:
+        pass
+
+    @app.handler
+    def fulfil(order: str) -> bool:
+        return app.wait_any("first", [packing, "nudge"]) == "nudge"
+
+    def read_after_both(*arguments: Any) -> None:
+        monkeypatch.undo()
+        packing.cancel()
+        job.deliver("nudge")
+        Inbox.read(*arguments)
+
+    packing, job = pack.submit("1", id="1", delay=60), fulfil.submit("1", id="1")
+    monkeypatch.setattr(Inbox, "read", read_after_both)
+    app.recover()
+
+    assert job.result(0) is False
