@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import journal
-from tests.faults.simulation.processes import Process
+from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.recipients import Declined
 from tests.faults.simulation.scheduler import SECOND
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tests.faults.simulation.jobs import JobSimulation
 
 EFFECTS: Final = ("shared", "charge", "mail", "extra")
-WAITS: Final = ("sleep", "approval")
+WAITS: Final = ("sleep", "approval", "messages", "children")
 SLEEP_SECONDS: Final = 40
 
 
@@ -50,12 +50,12 @@ class AppProcess(Process):
         self.is_async = sim.chance(sim.async_probability)
         app = self.app = journal.App(self.location, concurrency=sim.random.choice((1, 3)))
         app._sessions._open_journal = self._open_once
+        self._limits = sim.flow.declare(app)
         self.functions = {name: self._declare(name) for name in EFFECTS if name != "extra" or self.is_new}
-        self.functions["step"] = app.step(name="step", retry=sim.retry, exclude=["progress"])(
-            self._adapt(self._compute)
-        )
-        ordered_by = sim.queues.__getitem__ if sim.is_ordered else None
-        declare = app.handler("orders", name="fulfil", ordered_by=ordered_by, retry=sim.retry)
+        step = app.step(name="step", retry=sim.retry, limit=self._limits.get("step"), exclude=["progress"])
+        self.functions["step"] = step(self._adapt(self._compute))
+        options = {"retry": sim.retry, "limit": self._limits.get("fulfil"), **sim.flow.handler_options()}
+        declare = app.handler("orders", name="fulfil", **options)
         self.handler: Any = declare(self._fulfil_async if self.is_async else self._fulfil)
 
     def _open_once(self) -> journal.Journal:
@@ -79,7 +79,13 @@ class AppProcess(Process):
         def run(order: str, progress: Any) -> Any:
             if progress is not None and not self.is_killed:
                 sim.check_run(self, order, progress)
-            return sim.recipient(name, order).run()
+            if sim.flow.is_throttled and not self.is_killed and sim.injects("throttled"):
+                sim.audit.running(current_call.get())
+                if progress is not None:
+                    sim.refund_attempt(order)
+                raise journal.RetryAfter(30)
+            with sim.flow.calling(self, name, order):
+                return sim.recipient(name, order).run()
 
         is_keyed = effect_key(name, "0", is_new=self.is_new)[0] == name
         effect = self.app.effect(
@@ -91,6 +97,7 @@ class AppProcess(Process):
             on_uncertain=sim.on_uncertain[name],
             grace=example.grace,
             run_timeout=example.run_timeout,
+            limit=self._limits.get(name),
             exclude=["progress", "order"] if name == "shared" else ["progress"],
         )(self._adapt(run))
         if example.lookup:
@@ -98,11 +105,30 @@ class AppProcess(Process):
         return effect
 
     def _look_up(self) -> Any:
-        return self.sim.recipients[journal.current_attempt().key].reconcile()
+        key: Any = journal.current_attempt().key
+        name, order = (key[3], key[2]) if key[0] == "fulfil" else key
+        with self.sim.flow.calling(self, name, order):
+            return self.sim.recipients[key].reconcile()
 
     def _compute(self, order: str, progress: Any) -> Any:
-        self.sim.may_raise()
+        with self.sim.flow.calling(self, "step", order):
+            self.sim.may_raise()
         return self.sim.steps
+
+    async def invoke(self, target: Any, method: str, *arguments: Any, **options: Any) -> Any:
+        """Call a method, or its async twin. In a plain handler, this never yields."""
+        if self.is_async:
+            return await getattr(target, f"{method}_async")(*arguments, **options)
+        return getattr(target, method)(*arguments, **options)
+
+    def _finish_if_plain(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        if self.is_async:
+            return coroutine
+        try:
+            coroutine.send(None)
+        except StopIteration as end:
+            return end.value
+        raise AssertionError("a plain handler must not yield")
 
     def _plan(self, order: str) -> list[str]:
         names = [name for name in self.sim.plans[order] if name in self.functions or name in WAITS]
@@ -111,6 +137,10 @@ class AppProcess(Process):
     def _call(self, name: str, order: str, progress: Progress) -> Any:
         app = self.app
         progress.called.add(name)
+        if name == "messages":
+            return self._finish_if_plain(self.sim.waits.take_messages(self))
+        if name == "children":
+            return self._finish_if_plain(self.sim.waits.run_children(self, order))
         if name == "sleep":
             self.sim.wake_times.setdefault(order, self.sim.now() + SLEEP_SECONDS * SECOND)
             return (app.sleep_async if self.is_async else app.sleep)(name, SLEEP_SECONDS)

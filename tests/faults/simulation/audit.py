@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
 from journal._core.jobs import late_successes
+from journal._core.jobs.schedules import _ChangedError
 from journal._core.jobs.waits import _ValueArrived
 from journal._core.requests import Suspended
 from journal._records import (
@@ -75,6 +76,8 @@ class Audit:
         """Check the records that a process has just committed."""
         check = self.sim.check
         rows = self.sim.store.read_log(len(self.log), 1_000)
+        if rows:
+            self.sim.check_commit(rows)
         for row in rows:
             record = row.record
             if isinstance(record, EffectEntry) and record.phase is LATE:
@@ -249,7 +252,9 @@ class Audit:
 
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
-        if isinstance(write.result, Suspended | _ValueArrived):  # The decision has rejected its own write.
+        if isinstance(
+            write.result, Suspended | _ValueArrived | _ChangedError
+        ):  # The decision has rejected its own write.
             return
         self.sim.check(isinstance(write.result, JournalError), "unexpected error in a commit", write.result)
         if isinstance(write.request, Decision) or not process.can_commit:

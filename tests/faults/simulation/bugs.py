@@ -7,14 +7,18 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from journal import _job_keys as keys
 from journal._core import recover as recovery
 from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs import changes as jobs, history, reading, sweeps, topics
 from journal._core.jobs.execution import Execution
+from journal._core.jobs.limits import Count, Counts
+from journal._core.jobs.permits import Permit
 from journal._core.jobs.replay import Replay
 from journal._core.requests import Acquire, Run
 from journal._records import VIA_RECONCILE, VIA_RUN, Via
+from journal._store import Write
 from recovery import Verdict
 from recovery.walker import Walker
 
@@ -71,6 +75,11 @@ def _rescue_by_first_owner(real: Any, *arguments: Any) -> Any:
             answer = verdicts[0]
 
 
+def _without_limits(real: Any, permit: Permit) -> Any:
+    """Let an effect with limits start under the plain guards of one that has none."""
+    return real(permit) or {keys.pause_key("effect", permit._policy.name): 0}
+
+
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
     return Bug(effects, "_knowledge", lambda real, *case: real(*case).replace(knowledge, "ended"), violation, faults)
 
@@ -99,6 +108,8 @@ EFFECT_BUGS: Final = {
 
 
 _CROWD: Final = {"processes": 4, "callers": 12, "orders": 5, "calls": 7, "always-silent": 0}
+_FLOW: Final = _CROWD | {"time": True, "steps": 500}
+_LIMITED: Final = _FLOW | {"call limits": True, "handler limit": True}
 
 JOB_BUGS: Final = {
     "intent ignores the claim": Bug(Execution, "guards", lambda *_: {}, "claim|finished job", {"cancel-races": 0.5}),
@@ -107,7 +118,11 @@ JOB_BUGS: Final = {
         topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}
     ),
     "cancelled intent stays open": Bug(
-        jobs, "_open_effects", _do_nothing, "not reconciled", {"reply-lost": 0.8, "cancel-races": 0.5}
+        jobs,
+        "_open_effects",
+        _do_nothing,
+        "not reconciled",
+        {"reply-lost": 0.8, "cancel-races": 0.5, "orders": 5, "steps": 500, "kill": 0, "resolve": 0},
     ),
     "changed code is not detected": Bug(
         history.History,
@@ -121,4 +136,16 @@ JOB_BUGS: Final = {
     "path is not checked": Bug(
         Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),
+    "intent is not guarded by its limits": Bug(Permit, "guards", _without_limits, "exceeded|not counted", _LIMITED),
+    "limit has no bound": Bug(Count, "room", lambda *_: 1, "exceeded", _LIMITED),
+    "freed slot wakes no job": Bug(Counts, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
+    "dead owner keeps its slots": Bug(sweeps, "_free_slots", lambda *_: Write(), "neglect|stranded|freed", _LIMITED),
+    "pause is ignored": Bug(
+        Permit,
+        "taker",
+        lambda real, permit, **_: real(permit, checks_pause=False),
+        "paused",
+        _FLOW | {"pauses": True, "call limits": True},
+    ),
+    "message is taken twice": Bug(topics.Inbox, "note_call", _do_nothing, "message", {"messages": True}),
 }

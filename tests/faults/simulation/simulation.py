@@ -49,18 +49,18 @@ class Simulation(Scheduler, abc.ABC):
         super().__init__(seed)
         choose = self.random.choice
         self.seed = seed
+        self._settings = settings or {}
         self.store = MemoryStore()
         self.writes: list[Write] = []
         self.audit = Audit(self)
         self.processes: list[Process] = []
         self.calls: list[Call] = []
         self.recipients: dict[Any, Recipient] = {}
-        self.uses_time = self.chance(0.6)
+        self.uses_time = self._settings.get("time", self.chance(0.6))
         """Whether effects have `grace`, `run_timeout` or windows. The clock then never goes back."""
         self.has_faults = True
         # One frequent fault hides the others, so each simulation has its own mix.
         self._fault_levels = choose(((0.0,), (0.0, 0.0, 0.02, 0.1), (0.0, 0.02, 0.1, 0.3)))
-        self._settings = settings or {}
         self.fault_probabilities: dict[str, float] = {"always-silent": self.setting("always-silent", 0, 0, 0, 0.8)}
         self._processes_max = self.setting("processes", 1, 2, 4)
         self._calls_max = self.setting("callers", 1, 4, 12)
@@ -77,6 +77,12 @@ class Simulation(Scheduler, abc.ABC):
     @abc.abstractmethod
     def recover_and_check(self) -> None:
         """Finish all work after the faults have ended, and check the result."""
+
+    def check_survivors(self) -> None:
+        """Check the processes that are still running when the faults end. They are then killed or shut down."""
+
+    def check_commit(self, rows: list[Row]) -> None:
+        """Check records that were committed together, before each of them is checked."""
 
     def check_record(self, process: Process, row: Row) -> None:
         """Check a new record, in addition to the audit."""
@@ -113,9 +119,11 @@ class Simulation(Scheduler, abc.ABC):
             self._resolve: (0, 2, 8),
             self._set_clock: (0, 2),
         }
-        events = [event for event, choices in (weights | self.set_up()).items() for _ in range(choose(choices))]
+        events: list[Callable[[], None]] = []
+        for event, choices in (weights | self.set_up()).items():
+            events += [event] * self.setting(event.__name__.lstrip("_"), *choices)
         event_probability = choose(self.event_probabilities)
-        for _ in range(choose((150, 500, 1_500))):
+        for _ in range(self.setting("steps", 150, 500, 1_500)):
             if self.chance(event_probability) or self.is_idle():
                 choose(events)()
             self.checked_step()
@@ -123,6 +131,8 @@ class Simulation(Scheduler, abc.ABC):
         self.has_faults, self.stall_probability = False, 0
         for process in self.processes:
             process.silent_until = min(process.silent_until, self.steps)
+        self.check_survivors()
+        for process in self.processes:
             if not process.is_closing:
                 choose((process.kill, process.shut_down))()
         self.drain(self.checked_step)
@@ -137,7 +147,7 @@ class Simulation(Scheduler, abc.ABC):
 
     def setting(self, name: str, *choices: Any) -> Any:
         """Return one of the choices, unless the simulation was created with a value for the name."""
-        return self._settings.get(name, self.random.choice(choices))
+        return self._settings[name] if name in self._settings else self.random.choice(choices)
 
     def injects(self, fault: str, factor: float = 1) -> bool:
         """Return whether the named fault occurs now."""
@@ -176,9 +186,10 @@ class Simulation(Scheduler, abc.ABC):
         errors: tuple[type[Exception], ...] = (),
         *,
         is_sync: bool = False,
+        process: Process | None = None,
     ) -> None:
         """Call `function` with a `Journal` in a new thread, or with an `AsyncJournal` in a new task."""
-        process = self.any_process()
+        process = process or self.any_process()
         is_sync = is_sync or self.chance(0.6)
         call = Call(process, f"{name} in {'thread' if is_sync else 'task'} {self.steps}")
 

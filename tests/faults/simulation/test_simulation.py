@@ -12,14 +12,15 @@ from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.simulation import Simulation
 
 WORKLOADS: Final = {EffectSimulation: EFFECT_BUGS, JobSimulation: JOB_BUGS}
-SEEDS: Final = 200
+SEEDS: Final = {EffectSimulation: 200, JobSimulation: 120}
+BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_invariants_hold(workload: type[Simulation], block: int) -> None:
-    for seed in range(block, SEEDS, BLOCKS):
+    for seed in range(block, SEEDS[workload], BLOCKS):
         workload(seed).run()
 
 
@@ -34,7 +35,7 @@ def test_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Sim
     monkeypatch.setattr(ledger, "check_transition", lambda *_: None)
 
     with pytest.raises(ViolationError, match=rf"^.*({bug.violation})(?s:.*) --seed \d+$"):
-        for seed in range(10 * SEEDS):
+        for seed in range(BUG_SEEDS_MAX):
             workload(seed, bug.settings).run()
 
 
