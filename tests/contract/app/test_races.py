@@ -172,7 +172,7 @@ def test_wait_any_returns_a_job_that_finished_between_its_reads(app: App, monkey
 
     @app.handler
     def fulfil(order: str) -> bool:
-        return app.wait_any("first", [packing, "nudge"]) == "nudge"
+        return app.wait_any("first", [packing, "nudge"]) is packing
 
     def read_after_both(*arguments: Any) -> None:
         monkeypatch.undo()
@@ -184,4 +184,4 @@ def test_wait_any_returns_a_job_that_finished_between_its_reads(app: App, monkey
     monkeypatch.setattr(Inbox, "read", read_after_both)
     app.recover()
 
-    assert job.result(0) is False
+    assert job.result(0) is True

@@ -62,7 +62,7 @@ class Flow:
         self._running: list[tuple[Process, tuple[str, str]]] = []
 
     def _uses(self, feature: str) -> bool:
-        return self.sim.uses_time and self.sim.setting(feature, True, False, False)
+        return bool(self.sim.uses_time and self.sim.setting(feature, True, False, False))
 
     # Declarations
 
