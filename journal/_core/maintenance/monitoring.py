@@ -53,6 +53,7 @@ from journal._store import (
     shorten,
     superseded,
 )
+from journal.errors import JobNotFoundError
 from journal.values import LogEntry
 
 _AWAITED_JOBS_MAX: Final = 20
