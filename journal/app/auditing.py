@@ -39,8 +39,8 @@ def _check_period(session: Session, since: Any, until: Any) -> tuple[int, int]:
     end = now if until is None else min(_to_time(until, "until", now), now)
     if start >= end:
         raise ValueError(f"since ({format_time(start)} UTC) must be before until and now ({format_time(end)} UTC)")
-    retention = session.registry.retention_seconds
-    if retention is not None and start < (oldest := now - nanoseconds(retention)):
+    periods = session.registry.periods
+    if periods is not None and start < (oldest := now - periods.retention):
         raise ValueError(
             f"since ({format_time(start)} UTC) is before the retention period, so the journal may no longer know the "
             f"effects of that time; pass {format_time(oldest)} UTC or later"

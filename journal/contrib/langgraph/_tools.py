@@ -127,6 +127,7 @@ def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str
 
     wrapper: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
     wrapper.reconcile = reconcile
+    wrapper.audit = effect.audit
     return wrapper
 
 

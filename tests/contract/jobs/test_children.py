@@ -42,7 +42,6 @@ def test_async_parent_gathers_its_children(site: Site, app: App) -> None:
 
     job = parent.submit(3, id="p")
     with app.worker(concurrency=2):
-        site.run()
         while job.info().reason != "sleep":
             site.recover()
     site.run()
