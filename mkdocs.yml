@@ -82,12 +82,8 @@ nav:
   - Integrations:
       - integrations/web.md
       - integrations/django.md
-      - integrations/django-tasks.md
       - integrations/outbox.md
       - integrations/helpers.md
-      - integrations/payments.md
-      - integrations/email.md
-      - integrations/queues.md
       - integrations/agents.md
       - integrations/langgraph.md
       - integrations/engines.md
@@ -96,12 +92,10 @@ nav:
   - Running in production:
       - production/deploy.md
       - production/postgres.md
-      - production/stores.md
       - production/security.md
-      - production/operate.md
+      - production/observe.md
       - production/incidents.md
       - production/ui.md
-      - production/observe.md
       - production/retention.md
       - production/back-up.md
       - production/storage-errors.md

@@ -89,11 +89,12 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
 
 
 def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
-    found = {
-        (page.name, term)
-        for page in (ROOT / "docs" / "jobs").glob("*.md")
-        for term in re.findall(r"\b(?:epoch|position|cursor|owner)s?\b", page.read_text(encoding="utf-8").lower())
-    }
+    sections = ("jobs", "integrations", "examples", "production")
+    guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
+    guides.remove(ROOT / "docs" / "production" / "storage-errors.md")  # It is about the log, and not about jobs.
+    terms = re.compile(r"(?<!journal )\b(?:epoch|position|cursor|owner)s?\b")  # `journal owners` is a command.
+
+    found = {(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8").lower())}
 
     assert found == set()
 
