@@ -25,7 +25,7 @@ from journal.app.waiters import RESULT_STATUSES
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Services
 from journal.app.worker.slots import Ended, Slots, Task
-from journal.errors import JournalBusyError, JournalUnavailableError, error_text
+from journal.errors import CorruptRecordError, JournalBusyError, JournalUnavailableError, error_text
 from journal.values import Cursor, Recovered
 
 SHUTDOWN_SECONDS: Final = 30
@@ -367,6 +367,9 @@ class Dispatcher:
 
     def _report(self, error: BaseException, service: str | None = None) -> None:
         self._error = self._error or error
+        # The queue may have dropped jobs, and surveys only if the log has grown. A corrupt record would just fail again.
+        if self._shift is not None and not isinstance(error, CorruptRecordError):
+            self._shift.queue.invalidate()
         if self.is_background:
             redact = self._shift.session.ctx.redact if self._shift else None
             log = self._shift.session.handle.log if self._shift else self._sessions.new_log()

@@ -306,3 +306,16 @@ def test_slot_that_could_not_be_released_is_freed_later(
         site.recover()
     site.run()
     assert site.done == [1, 2]
+
+
+@pytest.mark.parametrize("options", [{}, {"ordered_by": str}])
+def test_worker_finds_a_job_after_a_failed_read_although_nothing_else_is_written(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, options: Any
+) -> None:
+    job = app.handler(name="work", **options)(lambda _: "done").submit(1, id="a")
+    store = app.journal._store
+    reads = Stub(JournalBusyError("journal", 1), store.read_operations)
+    monkeypatch.setattr(store, "read_operations", reads)
+    with app.worker():
+        assert job.result(TIMEOUT_SECONDS) == "done"
+    assert site.logger.named("worker_failed")
