@@ -132,14 +132,14 @@ class SingleFlight:
                 if holder not in enclosing_calls():
                     _check_compatible(holder.request, request)
                 return holder
-        if self.is_closing and not self._is_nested():
+        if self.is_closing and not self.is_nested():
             own.release()
             raise JournalClosedError(self._location)
         return own
 
     def begin_close(self, *, is_blocking: bool) -> None:
         """Reject new calls, except those that a call in flight makes. Raise `RuntimeError` if closing would deadlock."""
-        if self._is_nested():
+        if self.is_nested():
             raise RuntimeError("close() cannot be called from run, reconcile or body, because it waits for them")
         if is_blocking and any(call.thread == threading.get_ident() for call in self.unfinished()):
             raise RuntimeError(
@@ -151,7 +151,8 @@ class SingleFlight:
         """Return the calls that have not ended."""
         return [call for call in self.calls.copy().values() if not call.has_ended()]
 
-    def _is_nested(self) -> bool:
+    def is_nested(self) -> bool:
+        """Return whether the current code runs inside one of these calls."""
         return any(call.calls is self.calls for call in enclosing_calls())
 
 

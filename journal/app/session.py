@@ -221,6 +221,12 @@ class Sessions:
 
     def close(self) -> None:
         """Stop this process's workers, and close its session if there is one."""
+        current = self.current()
+        if current is not None and current.handle.in_flight.is_nested():
+            raise RuntimeError(
+                "close() inside an effect, step or lookup would deadlock, because it waits for that call; "
+                "call it from another thread, or in a signal handler, raise SystemExit instead"
+            )
         for worker in self.workers.copy():
             worker.stop()
         if session := self._sessions.get(os.getpid()):

@@ -299,3 +299,30 @@ def test_denied_approval_never_runs_the_effect(app: App, use: str) -> None:
     app.recover()
     assert refunds == []
     assert "add await" in str(job.info().error) if use == "unawaited" else job.info().status == "completed"
+
+
+def test_close_in_an_effect_raises_at_once_and_leaves_the_worker_running() -> None:
+    app = App(":memory:")
+
+    @app.effect
+    def shut_down() -> None:
+        with pytest.raises(RuntimeError, match="deadlock"):
+            app.close()
+
+    fulfil = app.handler(name="fulfil")(lambda _: shut_down())
+    with contextlib.closing(app), app.worker():
+        for name in ("a", "b"):
+            fulfil.submit(1, id=name).result(TIMEOUT_SECONDS)
+
+
+def test_close_between_the_jobs_of_recover_raises() -> None:
+    app = App(":memory:")
+
+    def priority(order: int) -> int:
+        with pytest.raises(RuntimeError, match="would wait for recover"):
+            app.close()
+        return 1
+
+    with contextlib.closing(app):
+        app.handler(name="fulfil", priority=priority)(lambda _: None).submit(1, id="a")
+        assert app.recover().completed == 1
