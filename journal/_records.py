@@ -301,6 +301,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         cancels_children: Whether the job's descendants still have to be cancelled.
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
+        not_before: The end of the submission's delay, or 0. Unlike `due_at`, it is kept while the job is parked.
     """
 
     handler: str
@@ -354,6 +355,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     cancels_children: bool = False
     divergence: Divergence | None = None
     is_expired: bool = False
+    not_before: int = 0
 
 
 class CallRecord(Stored, frozen=True, tag=8):

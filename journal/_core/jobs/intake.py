@@ -201,7 +201,7 @@ def enqueue(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
     """Return the write that records a new job as pending, or as waiting until the end of its delay."""
     record = job.row.record
     fields = job.fields | fields
-    not_before = max(not_before, record.due_at or 0)
+    not_before = max(not_before, record.not_before)
     if not_before > at:
         return first_write(job, change(job.row, "delay", at, reason="delay", due_at=not_before, **fields))
     ready_at = max(record.submitted_at, not_before)

@@ -327,7 +327,8 @@ class Queue:
                 job.error = error_text(error, ctx.redact)
             choice.needs_slot = bool(row.record.needs) or self._full_counts.isdisjoint(choice.counts)
         now = ctx.now()
-        is_delayed = not row.position and (row.record.due_at or 0) > now
+        has_waited = bool(row.position) and row.record.status == "waiting"  # Another host's clock may be ahead.
+        is_delayed = row.record.is_new and row.record.not_before > now and not has_waited
         if job.error is not None:
             choice.write = intake.park_invalid(job, now)
         elif is_delayed or (row.position and row.record.order is None):

@@ -213,7 +213,8 @@ def _unrecorded(
     source = submission.record
     job = msgspec.structs.replace(job, parent=source.parent, parent_id=source.parent_id, root=source.root)
     if source.not_before:
-        return msgspec.structs.replace(job, status="waiting", reason="delay", due_at=source.not_before)
+        due_at = source.not_before
+        return msgspec.structs.replace(job, status="waiting", reason="delay", due_at=due_at, not_before=due_at)
     return job
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import App, IdentityConflictError, InvalidOperationError, Reducer
-from tests.support.service import BY, Site, status
+from tests.support.service import BY, COMPLETED, Site, status
 
 
 def test_handler_without_a_stream_uses_its_name(app: App) -> None:
@@ -119,3 +119,18 @@ def test_labels_and_delays_leave_the_state_of_a_stream_intact(site: Site) -> Non
         collect.submit_all((f"{batch}-{number}", {"customer": "ann"}) for number in range(45))
     collect.submit({}, id="last", delay=60)
     assert site.deploy(state=counter).journal.load("collect").state == 136
+
+
+@pytest.mark.parametrize("option", ["labels", "priority", "ordered_by"])
+def test_job_that_was_parked_before_it_started_keeps_its_delay(site: Site, app: App, option: str) -> None:
+    broken: Any = {option: lambda _: 1 / 0}
+    app.handler(name="remind", **broken)(lambda _: None).submit(1, id="a", delay=3600)
+    site.recover()
+    assert [job.reason for job in app.jobs()] == ["invalid-operation"]
+
+    fixed: Any = {option: lambda _: {} if option == "labels" else 1}
+    job = site.deploy().handler(name="remind", **fixed)(lambda _: None).job("a")
+    site.recover(after=3599)
+    assert status(job) == ("waiting", "delay")
+    site.recover(after=1)
+    assert status(job) == COMPLETED
