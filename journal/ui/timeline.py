@@ -48,7 +48,8 @@ class Event(msgspec.Struct, frozen=True):
 def events(records: Sequence[LogEntry] | Sequence[EffectEvent]) -> list[Event]:
     """Describe a job's timeline or an effect's history. A call's arguments are shown with its first event."""
     entries = [each if isinstance(each, LogEntry) else _entry(each) for each in records]
-    calls = [entry.fields for entry in entries if entry.kind == "durability/call"]
+    # The record that a job has waited for another job has no key.
+    calls = [entry.fields for entry in entries if entry.kind == "durability/call" and "key" in entry.fields]
     names = {call["key"]: call.get("effect") or call.get("step") for call in calls}
     arguments = {call["key"]: call["arguments"] for call in calls if call.get("arguments")}
     described = []

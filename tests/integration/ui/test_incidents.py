@@ -14,7 +14,7 @@ import journal
 from journal import App
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
-from tests.support.incident import Collector
+from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY
 
 BULK = "bulk?action=retry&label=customer%3Dann"
@@ -170,3 +170,15 @@ def test_search_finds_a_label_by_its_value(collector: Collector) -> None:
         for text in ("cus_7", "customer=cus_7", "in-1"):
             found = client.get("search", params={"q": text}).text
             assert ("id=in-1" in found, "id=in-2" in found) == (True, False), text
+
+
+def test_job_that_waits_for_a_job_other_than_its_child_has_a_page(collector: Collector) -> None:
+    follow = handler_of(collector.app, name="follow")(lambda name: collector.collect.job(name).result())
+    collector.park("shared")
+    follow.submit("shared", id="1")
+    collector.app.recover()
+
+    with mounted(collector.app) as client:
+        page = client.get("job?handler=follow&id=1").raise_for_status()
+
+    assert "job?handler=collect&amp;id=shared" in page.text
