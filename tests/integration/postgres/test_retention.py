@@ -62,3 +62,14 @@ def test_tombstones_survive_moves(new_postgres_url: Callable[[], str], tmp_path:
             mailer.run(name, f"mail:{name}")
         assert mailer.run("c", "mail:a").info().status == "parked"
     assert mailer.attempts == ["a", "b"]
+
+
+def test_view_omits_an_expired_job_whose_operation_stays(postgres_url: str) -> None:
+    mailer = Mailer(postgres_url, retention=DAY)
+    with contextlib.closing(mailer.app):
+        mailer.app.journal.save_cursor("reader", 0)
+        mailer.run("expired")
+        mailer.recover(DAY)
+        mailer.run("recent")
+
+        assert sql(postgres_url, "SELECT id, status FROM jobs") == [("recent", "completed")]

@@ -124,6 +124,7 @@ SELECT :schema.to_text(field[2]) AS handler, :schema.to_text(field[5]) AS id, :s
     :schema.to_bigint(field[6]) AS operation_position
 FROM :schema.map JOIN :schema.log USING (position), :schema.unpack(body) AS field
 WHERE map.key >= E'\\x29' AND map.key < E'\\x2a' AND kind IN ('durability/job', 'durability/park')  -- JOBS
+    AND field[52] IS DISTINCT FROM E'\\xc3'::bytea  -- `is_expired` is not true
 UNION ALL
 SELECT :schema.to_text(name), :schema.to_text(op_id), CASE WHEN not_before IS NULL THEN 'pending' ELSE 'waiting' END,
     CASE WHEN not_before IS NOT NULL THEN 'delay' END, NULL, NULL, :schema.to_labels(labels.field[8]),
