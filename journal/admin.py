@@ -105,7 +105,8 @@ class Admin:
     def jobs(self, *, after: str | None = None, limit: int = 50, **filters: Unpack[JobFilter]) -> JobPage:
         """List the jobs that match a `JobFilter`, most recently submitted first.
 
-        Children are listed in the order of their submission, and a search by `prefix` in the order of the IDs.
+        Children are listed in the order of their submission, and a search by `prefix` in the order of the IDs, unless
+        many of those belong to expired jobs.
 
         To get the next page, pass the previous page's `next` as `after`. If you combine filters that few jobs match, a
         page may be short or empty although `next` is set.

@@ -24,7 +24,7 @@ from journal._core.log.streams import read_epoch
 from journal._core.maintenance.failures import GROUP_ID, group_of
 from journal._core.validation import check_int
 from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
-from journal._records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, OperationRecord
+from journal._records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, TombstoneRecord
 from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, pack_u64, prefix_end, scan_valid
 from journal.values import JobInfo
 
@@ -32,10 +32,13 @@ T = TypeVar("T")
 
 EXAMINED_JOBS_MAX: Final = 5_000
 """A page ends after this many jobs were read, even if few of them match, so that no combination of filters is slow."""
+_EXPIRED_IDS_MAX: Final = 1_000
+"""A search by prefix gives up the order of the IDs if it meets this many without a job before it has one page."""
 
 Place = tuple[bytes, str]
 """Where a job is in an index: the end of a row's key, and the handler, because several jobs can share one row."""
-Found = tuple[Place, Row[JobRecord]]
+Found = tuple[Place, Row[JobRecord] | None]
+"""A place and its job. It has none if, for example, retention has deleted the job and left its ID."""
 
 
 class Selection(msgspec.Struct, frozen=True):
@@ -124,11 +127,11 @@ def job_page(reader: Reader, selection: Selection, after: Any, limit: Any, now: 
     jobs: list[JobInfo] = []
     last = None if after is None else _parse_place(after)
     for examined, (place, row) in enumerate(_candidates(reader, selection, last, min(limit + 1, PAGE_RECORDS), now)):
-        is_match = selection.matches(row.record)
-        if last and ((is_match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
+        match = row if row and selection.matches(row.record) else None
+        if last and ((match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
             return JobPage(jobs, f"{last[0].hex()}:{last[1]}")
-        if is_match:
-            jobs.append(info_of(row))
+        if match:
+            jobs.append(info_of(match))
         last = place
     return JobPage(jobs, None)
 
@@ -142,7 +145,8 @@ def _parse_place(after: Any) -> Place:
 
 def matching(reader: Reader, selection: Selection, now: int) -> Iterator[Row[JobRecord]]:
     """Yield all selected jobs."""
-    return (row for _, row in _candidates(reader, selection, None, PAGE_RECORDS, now) if selection.matches(row.record))
+    found = _candidates(reader, selection, None, PAGE_RECORDS, now)
+    return (row for _, row in found if row and selection.matches(row.record))
 
 
 def _candidates(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
@@ -157,8 +161,8 @@ def _candidates(reader: Reader, selection: Selection, after: Place | None, page:
     if list(selection.statuses) not in (["parked"], ["running"]):
         if selection.labels:
             return _labelled(reader, selection, after, page, now)
-        if selection.prefix:
-            return _with_prefix(reader, selection, selection.prefix, after, page)
+        if selection.prefix and (by_id := _with_prefix(reader, selection, selection.prefix, after, page)):
+            return by_id
     sources: list[_Source] = []
     for name, saved in selection.handlers.items():
         sources += [partial(recorded_from, reader, keys.status_prefix(status, name)) for status in selection.statuses]
@@ -233,16 +237,35 @@ def _children(reader: Reader, selection: Selection, parent: JobName, after: Plac
     return _jobs_of(reader, selection, rows, len(prefix), after, page)
 
 
-def _with_prefix(reader: Reader, selection: Selection, prefix: str, after: Place | None, page: int) -> Iterator[Found]:
-    """Yield the jobs whose IDs have a prefix, by stream and ID."""
+def _with_prefix(
+    reader: Reader, selection: Selection, prefix: str, after: Place | None, page: int
+) -> Iterator[Found] | None:
+    """Return the jobs whose IDs have a prefix, by stream and ID.
+
+    Return `None` if the search has to use another index. This one also has the ID of every expired job, and those IDs
+    come first if they contain a number or a date. The first page decides, and the later ones follow it.
+    """
+    if after is not None and not after[0].startswith(store.IDENTITIES):
+        return None
     starts = []
     for stream in {saved.stream for saved in selection.handlers.values()}:
         key = store.identity_key(stream, read_epoch(reader, stream).number, prefix)
         starts.append(key[: 1 + store.NAME_BYTES_MAX])  # The rest of a long key is a digest.
     resume = after[0] if after else b""
     scans = (scan_valid(reader, max(start, resume), prefix_end(start), page) for start in sorted(starts))
-    rows = (row for row in chain.from_iterable(scans) if isinstance(row.record, OperationRecord))
-    return _jobs_of(reader, selection, rows, 0, after, page)
+    found = _jobs_of(reader, selection, chain.from_iterable(scans), 0, after, page)
+    if after is not None:
+        return found
+    first, expired = [], 0
+    for place, job in found:
+        first.append((place, job))
+        if job is None:
+            expired += 1
+        if expired >= _EXPIRED_IDS_MAX:
+            return None
+        if len(first) - expired >= page:
+            break
+    return chain(first, found)
 
 
 def _labelled(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
@@ -286,18 +309,30 @@ def _latest_first(reader: Reader, prefix: bytes, start: int, end: int, page: int
 def _jobs_of(
     reader: Reader, selection: Selection, rows: Iterable[Row], prefix_bytes: int, after: Place | None, page: int
 ) -> Iterator[Found]:
-    """Yield the jobs that records of operations, submissions or labels refer to. `rows` may start with `after`."""
+    """Yield the jobs that the rows of operations, submissions or labels refer to. `rows` may start with `after`."""
     remaining = iter(rows)
     while batch := list(islice(remaining, page)):
-        names = {}
+        names: dict[Place, JobName | None] = {}
         for row in batch:
-            record, mark = row.record, row.key[prefix_bytes:]
-            for handler, saved in selection.handlers.items():
-                is_listed = after is not None and mark == after[0] and handler <= after[1]
-                if saved.stream == record.stream and getattr(record, "handler", handler) == handler and not is_listed:
-                    names[mark, handler] = JobName(handler, record.op_id, record.epoch, record.stream)
-        jobs = reading.find_jobs(reader, list(names.values()))
-        yield from ((place, job) for place, job in zip(names, jobs, strict=True) if job)
+            names |= _names_in(row, row.key[prefix_bytes:], selection.handlers)
+        wanted = list(filter(None, names.values()))
+        jobs = dict(zip(wanted, reading.find_jobs(reader, wanted), strict=True))
+        for place, name in names.items():
+            is_listed = after is not None and place[0] == after[0] and place <= after
+            if not is_listed:
+                yield place, jobs[name] if name else None
+
+
+def _names_in(row: Row[Any], mark: bytes, handlers: dict[str, HandlerRow]) -> dict[Place, JobName | None]:
+    """Return the jobs that a row may stand for. A tombstone gets a place too, so that a page counts it as read."""
+    record = row.record
+    if isinstance(record, TombstoneRecord):
+        return {(mark, ""): None}
+    return {
+        (mark, handler): JobName(handler, record.op_id, record.epoch, record.stream)
+        for handler, saved in handlers.items()
+        if saved.stream == record.stream and getattr(record, "handler", handler) == handler
+    }
 
 
 def label_names(reader: Reader) -> list[str]:

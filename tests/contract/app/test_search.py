@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from journal import App, JobNotFoundError, Retry
+from journal._store import IDENTITIES
 from journal.admin import Admin
 from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY
@@ -124,3 +125,28 @@ def test_old_jobs_are_found_in_few_reads(collector: Collector, monkeypatch: pyte
 
     assert [job.id for job in collector.admin.jobs(status="parked", limit=2).jobs] == ["d", "c"]
     assert scan.call_count < 50
+
+
+@pytest.mark.parametrize("remains", ["tombstones", "operations"])
+@pytest.mark.parametrize("first_id", ["in-a", "in-z"])
+def test_search_by_prefix_reads_few_expired_ids(monkeypatch: pytest.MonkeyPatch, remains: str, first_id: str) -> None:
+    monkeypatch.setattr("journal._core.maintenance.search.EXAMINED_JOBS_MAX", 4)
+    monkeypatch.setattr("journal._core.maintenance.search._EXPIRED_IDS_MAX", 4)
+    collector = Collector(":memory:", retention=60)
+    with collector.app.journal as j:
+        if remains == "operations":
+            j.save_cursor("reader", 0)
+        collector.submit(*(f"in-m{number}" for number in range(30)))
+        for _ in range(2):
+            collector.app.recover()
+            collector.clock.advance(60)
+        recent = [f"{first_id}1", f"{first_id}2", "in-z3"]
+        collector.submit(*recent, "other")
+        monkeypatch.setattr(j._store, "scan", scan := Mock(wraps=j._store.scan))
+
+        first_page = collector.admin.jobs(prefix="in-", handler="collect", limit=1)
+        second_page = collector.admin.jobs(prefix="in-", handler="collect", limit=1, after=first_page.next)
+
+        assert (len(first_page.jobs), len(second_page.jobs)) == (1, 1)
+        assert sum(call.args[0].startswith(IDENTITIES) for call in scan.call_args_list) < 8
+        assert sorted(all_pages(collector.admin, 1, prefix="in-")) == [f"c/{name}" for name in recent]
