@@ -708,6 +708,7 @@ class App:
         - `found`: The effect is uncertain, failed or interrupted, but the recipient has a record of it.
 
         Attempts within `grace` of either bound are ignored, so let consecutive periods overlap. Nothing is written.
+        The period starts no earlier than `grace` after the start of the retention period.
         The call reads all calls in the journal, and keeps the recipients' records of the period in memory.
 
         Args:

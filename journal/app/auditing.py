@@ -20,32 +20,47 @@ from recovery.retry import to_seconds
 
 def audit(session: Session, since: Any, until: Any, loop: asyncio.AbstractEventLoop | None) -> list[Finding]:
     """Return the findings of all effects that have an audit function. Async ones run on `loop`, if it is given."""
-    start, end = _check_period(session, since, until)
-    statements = {}
-    for name, effect in session.registry.callees.copy().items():
-        if isinstance(effect, EffectDefinition) and effect.audit is not None:
-            listed = _call(session, effect.audit, _moment(start), _moment(end), loop)
-            statements[name] = comparison.Statement(
-                _by_key(name, listed), nanoseconds(effect.grace_seconds(session.ctx))
-            )
-    if not statements:
+    effects = {
+        name: each for name, each in session.registry.callees.copy().items() if isinstance(each, EffectDefinition)
+    }
+    functions = {name: effect.audit for name, effect in effects.items() if effect.audit is not None}
+    if not functions:
         raise ValueError("no effect has an audit function; register one with @effect.audit")
-    return list(comparison.compare(session.ctx.store, statements, start, end))
+    graces = {name: nanoseconds(effects[name].grace_seconds(session.ctx)) for name in functions}
+    start, end = _check_period(session, since, until, max(graces.values()))
+    statements = {}
+    for name, function in functions.items():
+        listed = _call(session, function, _moment(start), _moment(end), loop)
+        statements[name] = comparison.Statement(_by_key(name, listed), graces[name])
+    findings = list(comparison.compare(session.ctx.store, statements, start, end))
+
+    periods = session.registry.periods
+    has_expired = periods is not None and start < session.ctx.now() - periods.retention
+    if has_expired and any(finding.kind == "unknown" for finding in findings):
+        raise ValueError(
+            f"the effects of {format_time(start)} UTC expired during the audit, so the recipients' records of them look "
+            "unknown; pass a later time as since"
+        )
+    return findings
 
 
-def _check_period(session: Session, since: Any, until: Any) -> tuple[int, int]:
+def _check_period(session: Session, since: Any, until: Any, grace: int) -> tuple[int, int]:
+    """Return the period to compare. It starts late enough that no request of an expired effect can arrive in it."""
     now = session.ctx.now()
     start = _to_time(since, "since", now)
     end = now if until is None else min(_to_time(until, "until", now), now)
     if start >= end:
         raise ValueError(f"since ({format_time(start)} UTC) must be before until and now ({format_time(end)} UTC)")
     periods = session.registry.periods
-    if periods is not None and start < (oldest := now - periods.retention):
+    if periods is None:
+        return start, end
+    oldest = now - periods.retention
+    if start < oldest or end <= oldest + grace:
         raise ValueError(
-            f"since ({format_time(start)} UTC) is before the retention period, so the journal may no longer know the "
-            f"effects of that time; pass {format_time(oldest)} UTC or later"
+            f"the period from {format_time(start)} UTC starts before the retention period or ends within its first "
+            f"`grace`, so the journal may no longer know its effects; start after {format_time(oldest + grace)} UTC"
         )
-    return start, end
+    return max(start, oldest + grace), end
 
 
 def _to_time(value: Any, name: str, now: int) -> int:

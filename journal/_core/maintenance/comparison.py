@@ -10,8 +10,8 @@ import msgspec
 
 from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import decode_key
-from journal._core.effects.ledger import idempotency_key, phase_of
-from journal._core.effects.reading import read_events
+from journal._core.effects.ledger import idempotency_key, phase_of, read_effect
+from journal._core.effects.reading import read_current_events
 from journal._core.jobs import reading
 from journal._records import CallRecord, EffectEntry
 from journal._store import PAGE_RECORDS, Reader, Row, Store
@@ -73,7 +73,10 @@ def _judge(source: Store, state: Row[EffectEntry], count: int, since: int, until
         kind = "missing"
     else:
         return None
-    attempts = _attempts(read_events(source, state))
+    events = read_current_events(source, entry.key, read_effect)
+    if not events:  # It has just been deleted.
+        return None
+    attempts = _attempts(events)
     if kind == "missing":
         if entry.guarantee is records.AT_MOST_ONCE:  # Its earlier attempts did not happen.
             attempts = attempts[-1:]

@@ -12,6 +12,7 @@ import pytest
 
 import journal
 from journal import App, Retry
+from journal._core.jobs import reading
 from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.incident import handler_of
@@ -197,6 +198,54 @@ def test_time_before_retention_is_refused() -> None:
         assert bank.audit(HOUR) == []
         with pytest.raises(ValueError, match="before the retention period"):
             bank.audit(3_601)
+
+
+def test_late_record_of_an_expired_effect_is_not_unknown() -> None:
+    bank = Bank(":memory:", retention=HOUR)
+    bank.pay.audit(bank.statement)
+    with contextlib.closing(bank.app):
+        bank.run("good-1", then=30)
+        bank.records = [(bank.now(), key, order) for _, key, order in bank.records]  # The recipient was slow.
+        bank.clock.advance(600)
+        bank.run("dropped-1", then=2_980)
+        bank.app.recover()
+
+        assert bank.audit(HOUR) == [("missing", ("pay", "dropped-1"))]
+        with pytest.raises(ValueError, match="before the retention period"):
+            bank.audit(HOUR, 3_590)
+
+
+def test_audit_that_retention_overtakes_is_refused() -> None:
+    bank = Bank(":memory:", retention=HOUR)
+
+    @bank.pay.audit
+    def slow_statement(since: datetime, until: datetime) -> Iterator[tuple[str | None, str]]:
+        bank.clock.advance(600)
+        bank.app.recover()
+        return bank.statement(since, until)
+
+    with contextlib.closing(bank.app):
+        bank.run("good-1", then=3_300)
+        with pytest.raises(ValueError, match="during the audit"):
+            bank.audit(HOUR)
+
+
+def test_effect_that_is_pruned_during_the_audit_is_not_corrupt(monkeypatch: pytest.MonkeyPatch) -> None:
+    bank = Bank(":memory:")
+    bank.pay.audit(bank.statement)
+    read_effects = reading.read_effects
+
+    def read_and_prune(*arguments: Any) -> Any:
+        states = read_effects(*arguments)
+        monkeypatch.undo()
+        bank.app.journal.prune_effects(settled_before=bank.clock())
+        return states
+
+    with contextlib.closing(bank.app):
+        bank.run("doubled-1")
+        monkeypatch.setattr(reading, "read_effects", read_and_prune)
+
+        assert bank.audit() == []
 
 
 def test_mistakes_are_rejected() -> None:
