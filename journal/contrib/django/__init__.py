@@ -82,17 +82,17 @@ def submit(
     if is_postgres and settings.JOURNAL.get("OUTBOX", True):
         return handler.submit(operation, id=id, delay=delay, connection=connection)
     job = handler.job(id)
-    if _exists(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
+    if _is_taken(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
         return handler.submit(operation, id=id, delay=delay)
     apply_on_commit(sessions, connection, handler._entries_for([(id, operation)], delay))  # noqa: SLF001 - private to users
     return job
 
 
-def _exists(job: Job[Any]) -> bool:
+def _is_taken(job: Job[Any]) -> bool:
     try:
         job.info()
-    except JobNotFoundError:
-        return False
+    except JobNotFoundError as error:
+        return error.reason == "expired"
     return True
 
 

@@ -160,6 +160,21 @@ def test_refused_submission_rolls_the_transaction_back() -> None:
     assert run(REFUSALS).splitlines() == ["InvalidOperationError 0", "IdentityConflictError 0", "ValueError 0"]
 
 
+def test_other_operation_for_an_expired_id_is_refused_before_the_commit() -> None:
+    configure({"LOCATION": "shop.journal", "OPTIONS": {"retention": 0}})
+    program = """
+submit(fulfil, 1, id="expired")
+app.recover()
+app.recover()
+with transaction.atomic():
+    try:
+        submit(fulfil, 2, id="expired")
+    except journal.IdentityConflictError:
+        print("refused", list(app.jobs()))
+"""
+    assert run(program) == "refused []\n"
+
+
 def test_operation_is_submitted_as_it_was_at_the_call() -> None:
     program = """
 keep = app.handler(name="keep")(lambda operation: operation)
