@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal, cast
 import typer
 from msgspec.structs import replace
 
-from journal import JobInfo
+from journal import JobInfo, JobNotFoundError
 from journal._text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
@@ -394,7 +394,8 @@ def erase(
 def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> JobInfo:
     found = admin.jobs(handler=handler, id=common.parse_name(job_id)).jobs
     if not found:
-        common.fail(f"no job has the ID {job_id}; list jobs with `journal jobs`{hint}")
+        expired = explain_expiry(admin, common.parse_name(job_id), handler)
+        common.fail(expired or f"no job has the ID {job_id}; list jobs with `journal jobs`{hint}")
     if len(found) > 1:
         common.fail(
             f"several jobs have the ID {job_id}; pass --handler with one of: {', '.join(job.handler for job in found)}"
@@ -402,8 +403,19 @@ def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> Job
     return found[0]
 
 
+def explain_expiry(admin: Admin, job_id: str, handler: str | None) -> str | None:
+    """Return a message if retention has deleted a job with this ID."""
+    for name in [handler] if handler else [each.name for each in admin.status().handlers]:
+        try:
+            admin.job(name, job_id)
+        except JobNotFoundError as error:
+            if error.reason == "expired":
+                return str(error)
+    return None
+
+
 def _report(admin: Admin, job: JobInfo, problem: str | None, as_json: bool) -> None:
-    (job,) = admin.jobs(handler=job.handler, id=job.id).jobs
+    job = next(iter(admin.jobs(handler=job.handler, id=job.id).jobs), job)  # It may have expired at once.
     if as_json:
         common.print_json(job)
     else:

@@ -14,7 +14,7 @@ from rich.console import Console
 from journal import EffectEvent, EffectPrunedError, LogEntry
 from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
-from journal.cli.jobs import HandlerName, print_jobs
+from journal.cli.jobs import HandlerName, explain_expiry, print_jobs
 
 KeyArgument = Annotated[
     str,
@@ -96,13 +96,17 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
             print("\nIts content was erased.\n" if detail.is_erased else "")
             _print_timeline(detail.timeline)
             _print_tracebacks(detail.tracebacks)
-    timeline = [] if jobs or handler else admin.timeline(op_id)
+    if jobs:
+        return True
+    timeline = [] if handler else [entry for entry in admin.timeline(op_id) if entry.kind != "pruned"]
     if timeline:
         if as_json:
             common.print_json({"timeline": timeline})
         else:
             _print_timeline(timeline)
-    return bool(jobs or timeline)
+    if expired := explain_expiry(admin, op_id, handler):
+        common.fail(expired, common.EXIT_FOUND)
+    return bool(timeline)
 
 
 def _describe_job(detail: JobDetail) -> Iterator[str]:

@@ -241,3 +241,17 @@ def test_status_names_the_worker_of_a_running_call(postgres_url: str) -> None:
 @pytest.mark.parametrize("old, new", [("streams", "stats --streams"), ("export", "log --export")])
 def test_merged_command_still_works_under_its_old_name(path: Path, old: str, new: str) -> None:
     assert run_json(old, path) == run_json(*new.split(), path) != []
+
+
+@pytest.mark.parametrize("job_id", ["first", "last"])
+def test_commands_explain_that_a_job_has_expired(tmp_path: Path, job_id: str) -> None:
+    collector = Collector(tmp_path, retention=0)
+    collector.submit("first", "last")
+    for _ in range(2):
+        collector.app.recover()
+    collector.app.close()
+
+    results = [run("show", tmp_path, job_id), run("retry", tmp_path, job_id, "--reason", "test")]
+
+    assert [result.exit_code for result in results] == [1, 2]
+    assert all("deleted after the retention period" in result.output for result in results)
