@@ -203,20 +203,26 @@ def empty_postgres_journal(reusable_schema: tuple[str, Any]) -> str:
     return url
 
 
-def pytest_sessionstart(session: pytest.Session) -> None:
-    if hasattr(session.config, "workerinput"):
-        return
+@contextlib.contextmanager
+def cluster_root() -> Iterator[None]:
+    """Provide the directory of all clusters. Afterwards, stop those that still run and delete it."""
     root = Path(tempfile.mkdtemp(prefix="journal-postgres-", dir=os.environ.get("PYTEST_DEBUG_TEMPROOT")))
     os.environ[ROOT_VARIABLE] = str(root)
     if programs() and unprivileged():
         shutil.chown(root, "nobody")
-
-    def clean_up() -> None:
+    try:
+        yield
+    finally:
         for file in root.glob("*/postmaster.pid"):
             stop(file.parent)
         shutil.rmtree(root)
 
-    session.config.add_cleanup(clean_up)
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if not hasattr(session.config, "workerinput"):
+        stack = contextlib.ExitStack()
+        stack.enter_context(cluster_root())
+        session.config.add_cleanup(stack.close)
 
 
 @pytest.hookimpl(trylast=True)

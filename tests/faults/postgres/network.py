@@ -42,6 +42,9 @@ class Proxy:
     def __init__(self, port: int) -> None:
         self.stall: Stall | None = None
         self._port: int | None = port
+        self._is_refusing = False
+        self._is_flowing = threading.Event()
+        self._is_flowing.set()
         self._clients: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"postgresql://postgres@127.0.0.1:{self._listener.getsockname()[1]}/postgres"
@@ -51,6 +54,25 @@ class Proxy:
         """Cut all connections. Forward new ones to `port`, or refuse them if it is `None`."""
         self._port = port
         cut(*self._clients.copy())
+
+    @contextlib.contextmanager
+    def refusing(self) -> Iterator[None]:
+        """Cut all connections, and refuse new ones within the block even after a `redirect`."""
+        self._is_refusing = True
+        cut(*self._clients.copy())
+        try:
+            yield
+        finally:
+            self._is_refusing = False
+
+    @contextlib.contextmanager
+    def holding(self) -> Iterator[None]:
+        """Forward nothing within the block. The data arrives afterwards, even if its sender has given up."""
+        self._is_flowing.clear()
+        try:
+            yield
+        finally:
+            self._is_flowing.set()
 
     def close(self) -> None:
         cut(self._listener)
@@ -66,7 +88,8 @@ class Proxy:
 
     def _serve(self, client: socket.socket) -> None:
         stalls: list[Stall] = []
-        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self._port or 0)) as server:
+        port = None if self._is_refusing else self._port
+        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", port or 0)) as server:
             replies = BackgroundCall(lambda: self._forward("reply", server, client, stalls))
             self._forward("request", client, server, stalls)
             replies.join()
@@ -89,7 +112,9 @@ class Proxy:
                     stall.size, data = len(data), data[stall.offset :]
                     stall.reached.set()
                     stall.released.wait()
+                self._is_flowing.wait()
                 target.sendall(data)
+        self._is_flowing.wait()
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_WR)
 
