@@ -1,0 +1,1 @@
+"""The chaos test of jobs. See `campaign.py`."""

@@ -1,0 +1,43 @@
+"""Planted bugs, which show that the checks can fail. Each shows up without a kill, because the provider fails too."""
+
+from typing import Any, Final
+from unittest import mock
+
+from journal import App, NotPerformed
+from journal._core.jobs.supervisors import AppCall
+from tests.faults.simulation.bugs import EFFECT_BUGS, JOB_BUGS, Bug
+
+
+def _accept_a_miss(real: Any, *arguments: Any) -> Any:
+    try:
+        return (yield from real(*arguments))
+    except NotPerformed:
+        return {}
+
+
+def _ignore_the_answer(real: Any, *arguments: Any) -> Any:
+    yield from real(*arguments)
+
+
+def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
+    return real(*arguments, **options | {"ordered_by": None})
+
+
+BUGS: Final = {
+    "open intent runs again": EFFECT_BUGS["open intent runs again"]._replace(violation="was duplicated"),
+    "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
+    "proof is ignored": Bug(AppCall, "ask", _ignore_the_answer, "needed an operator without cause"),
+    "order is ignored": Bug(App, "handler", _without_order, "overtook"),
+    "limit has no bound": JOB_BUGS["limit has no bound"]._replace(violation="exceeded"),
+}
+
+
+def plant(name: str) -> None:
+    """Put a bug into this process."""
+    bug = BUGS[name]
+    real = getattr(bug.target, bug.attribute)
+
+    def wrapper(*arguments: Any, **options: Any) -> Any:
+        return bug.wrapper(real, *arguments, **options)
+
+    mock.patch.object(bug.target, bug.attribute, wrapper).start()

@@ -1,0 +1,213 @@
+"""Run a steady load of jobs on real workers, inject faults, and check the outcome against the provider's record.
+
+The workers are child processes. The provider, the client, the proxies and the faults are threads of this process. The
+seed determines the faults and the load, but not how they interleave.
+"""
+
+import contextlib
+import random
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final, Self
+
+import msgspec
+
+from tests.faults.chaos.checks import Checks
+from tests.faults.chaos.client import Client
+from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
+from tests.faults.chaos.provider import Provider
+from tests.faults.chaos.service import Site
+from tests.faults.crash.support.lines import read_lines
+from tests.faults.crash.support.processes import Processes
+from tests.support.threads import BackgroundCall
+
+WORKER_PAUSE_SECONDS_MAX: Final = 8
+SERVER_PAUSE_SECONDS_MAX: Final = 40
+SETTLE_SECONDS: Final = 60
+"""After the last fault, how long to wait for the next job to finish. It detects hangs and does not measure speed."""
+
+OUTAGE_ERRORS: Final = ("JournalUnavailableError", "JournalBusyError")
+
+Deck = Sequence[Callable[[], None]]
+
+
+class Campaign:
+    """A context manager, within which the workers and the load run."""
+
+    def __init__(
+        self,
+        processes: Processes,
+        directory: Path,
+        store: str,
+        seed: int,
+        *,
+        asynchronous_failover: bool = False,
+        workers: int = 3,
+        has_load: bool = True,
+        bug: str | None = None,
+    ) -> None:
+        self.faults = Faults()
+        self._directory = directory
+        self._seeds = random.Random(seed)
+        self._rng = self._new_rng()
+        self._is_lossy = asynchronous_failover
+        self._is_closing = threading.Event()
+        self._server: Server | None = None
+        with contextlib.ExitStack() as stack:
+            self._provider = stack.enter_context(contextlib.closing(Provider(self._new_rng())))
+            stack.callback(self._save_records)
+            if store == "postgres":
+                self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)
+                stack.callback(self._server.close)
+                self._server.start()
+            site = Site(str(directory / "journal"), self._provider.port, directory)
+            own_site = site._replace(location=self._server.connect()[1]) if self._server else site
+            self.client = Client(own_site, self._provider, self.faults, self._new_rng(), has_load=has_load)
+            stack.callback(self.client.app.close)
+            self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
+            self._load = BackgroundCall(self._run_client)
+            stack.callback(self._stop_client)
+            for worker in self.workers:
+                stack.callback(worker.close)
+            self._stack = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def _new_rng(self) -> random.Random:
+        return random.Random(self._seeds.getrandbits(64))
+
+    def _start_worker(self, processes: Processes, site: Site, bug: str | None) -> Worker:
+        proxy, location = self._server.connect() if self._server else (None, site.location)
+        return Worker(processes, site._replace(location=location), proxy, self.faults, self._new_rng(), bug)
+
+    def _run_client(self) -> None:
+        while not self._is_closing.wait(0.02):
+            self.client.run_due()
+
+    def _stop_client(self) -> None:
+        self._is_closing.set()
+        self._load.result()
+
+    def _save_records(self) -> None:
+        (self._directory / "provider.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self._provider.entries))
+        (self._directory / "faults.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self.faults))
+
+    # Faults
+
+    def inject_faults(self, seconds: float, decks: Sequence[Deck] | None = None) -> None:
+        """Play each deck of faults in a thread of its own, for `seconds` and until each fault has been injected once.
+
+        By default, each worker and the server have a deck with all of their faults.
+        """
+        pause = min(WORKER_PAUSE_SECONDS_MAX, seconds / 5)
+        plans = [(deck, pause) for deck in decks or [worker.faults() for worker in self.workers]]
+        if decks is None and self._server is not None:
+            deck: Deck = [self._server.crash, self._server.fail_over]
+            if self._is_lossy:
+                deck = [self._server.crash, partial(self._lose_history, self._server)]
+            plans.append((deck, min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)))
+        end = time.monotonic() + seconds
+        calls = [BackgroundCall(partial(self._play, *plan, end, self._new_rng())) for plan in plans]
+        while not all(call.is_done for call in calls):
+            if any(call.raised for call in [*calls, self._load]):
+                self._is_closing.set()
+            time.sleep(0.1)
+        for call in calls:
+            call.result()
+
+    def _play(self, deck: Deck, pause_max: float, end: float, rng: random.Random) -> None:
+        is_first_round = True
+        while True:
+            for fault in rng.sample(deck, len(deck)):
+                if not is_first_round and time.monotonic() >= end:
+                    return
+                if self._is_closing.wait(rng.uniform(0, pause_max)):
+                    return
+                fault()
+            is_first_round = False
+
+    def _lose_history(self, server: Server) -> None:
+        """Promote a standby that lacks the last seconds, and then follow the operator's guide."""
+        with self.client.lock:
+            safe = {job.id for job in self.client.jobs.values() if job.status is not None}
+        with contextlib.ExitStack() as stack:
+            with self.faults.during(LOSSY):
+                server.detach_standby()
+                time.sleep(self._rng.uniform(1, 4))
+                stack.enter_context(self.client.lock)
+                server.promote_standby()
+                self.client.repeat_requests(safe)
+            time.sleep(self._rng.uniform(0, 3))
+            self.client.confirm_restore()
+
+    # The outcome
+
+    def violations(self) -> list[str]:
+        """Return the violations so far."""
+        if self._load.raised:
+            raise self._load.raised
+        with self.client.lock:
+            return list(self._checks().violations())
+
+    def _checks(self) -> Checks:
+        return Checks(self.client, self._provider.entries.copy(), self.faults)
+
+    def finish(self) -> list[str]:
+        """End the load, wait for all jobs, stop the workers, and return all violations."""
+        with self.client.lock:
+            self.client.is_submitting = False
+        left, deadline = 0, 0.0
+        while (count := len(self.client.unfinished())) and not self._load.is_done:
+            if count != left:
+                left, deadline = count, time.monotonic() + SETTLE_SECONDS
+            if time.monotonic() > deadline:
+                break
+            time.sleep(0.1)
+        self._stop_client()
+        for worker in self.workers:
+            worker.shut_down()
+        return self.violations() + self._final_violations()
+
+    def _final_violations(self) -> list[str]:
+        app = self.client.app
+        found = [f"{job.id} did not finish" for job in self.client.unfinished()]
+        for info in app.jobs():
+            is_late_tick = info.handler == "tick" and info.id not in self.client.jobs
+            if info.status == "parked":
+                found.append(f"{info.id} needed an operator without cause: {info}")
+            elif info.status not in ("completed", "cancelled") and not is_late_tick:
+                found.append(f"{info.id} is still {info.status}: {info}")
+        found += [f"verify found {finding}" for finding in app.journal.verify()]
+        if not self._is_lossy and app.journal.restored() is not None:
+            found.append("the journal counts as restored, but no history was lost")
+        for event in read_lines(self._directory / "events.jsonl"):
+            if event["event"] == "worker_failed" and not event["error"].startswith(OUTAGE_ERRORS):
+                found.append(f"a worker logged an error that no outage explains: {event}")
+        return found
+
+    def summary(self) -> str:
+        jobs, entries = self.client.jobs.values(), self._provider.entries
+        deliveries = self._checks().deliveries
+        events = Counter(event["event"] for event in read_lines(self._directory / "events.jsonl"))
+        children = sum(key.endswith("/ship") for key in deliveries)
+        lines = {
+            "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
+            "still stored": sum(1 for _ in self.client.app.jobs()),
+            "faults": f"{len(self.faults)}: {dict(Counter(fault.kind for fault in self.faults))}",
+            "effects": len(deliveries),
+            "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
+            "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
+            "late outcomes": events["effect_reported_late"],
+            "rewound jobs": sum(job.is_rewound for job in jobs),
+            "needed an operator": f"{len(dict(self.client.interventions))} jobs: "
+            f"{dict(Counter(cause for _, cause in self.client.interventions))}",
+        }
+        return "\n".join(f"{name:>18}: {value}" for name, value in lines.items())

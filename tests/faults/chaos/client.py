@@ -1,0 +1,262 @@
+"""The client that submits the load and remembers what it expects, and the operator."""
+
+import contextlib
+import itertools
+import math
+import random
+import sched
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from journal import (
+    Accepted,
+    EffectConflictError,
+    EffectInFlightError,
+    EffectRecord,
+    JobInfo,
+    JobNotFoundError,
+    JournalBusyError,
+    JournalUnavailableError,
+    NotPerformed,
+)
+from journal.admin import Admin
+from tests.faults.chaos import service
+from tests.faults.chaos.faults import Faults
+from tests.faults.chaos.provider import Provider
+from tests.faults.chaos.service import Service, Site
+from tests.faults.crash.support.lines import read_lines
+from tests.support.threads import TIMEOUT_SECONDS
+
+T = TypeVar("T")
+
+SUBMIT_SECONDS: Final = 0.4
+POLL_SECONDS: Final = 1
+REPORT_SECONDS: Final = 5
+"""How long a worker without faults may take to record an outcome that it knows. A later kill is no excuse."""
+
+
+@dataclass
+class Expectation:
+    """What the client knows about a job that it has submitted, or about a tick. Times are in seconds since the epoch.
+
+    Attributes:
+        texts: The key of each effect that the job must perform, with its text if the client knows that.
+        not_before: The end of the job's delay.
+        status: "completed" or "cancelled", or "expired" if the job was deleted before the client saw how it ended.
+        is_rewound: Whether an asynchronous failover may have lost some of the job's records.
+    """
+
+    handler: str
+    id: str
+    texts: dict[str, str | None]
+    not_before: float = 0
+    cancelled_at: float = math.inf
+    status: str | None = None
+    receipts: dict[str, str] = field(default_factory=dict)
+    is_rewound: bool = False
+
+
+def patiently(call: Callable[[], T]) -> T:
+    """Repeat a call until the journal is available."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while True:
+        try:
+            return call()
+        except (JournalUnavailableError, JournalBusyError):
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
+
+
+class Client:
+    """Acts in the thread that calls `run_due`, and holds `lock` meanwhile.
+
+    Attributes:
+        jobs: By ID, in the order of submission.
+        interventions: For each effect that the operator had to resolve, the reason why its outcome was unknown.
+        parked_without_cause: Jobs that were parked for a reason that no fault can justify.
+    """
+
+    def __init__(self, site: Site, provider: Provider, faults: Faults, rng: random.Random, *, has_load: bool) -> None:
+        self.jobs: dict[str, Expectation] = {}
+        self.interventions: list[tuple[str, str]] = []
+        self.parked_without_cause: dict[str, JobInfo] = {}
+        self.lock = threading.Lock()
+        self.is_submitting = True
+        self._site, self._provider, self._faults, self._rng = site, provider, faults, rng
+        self._service = Service(site)
+        self.app = self._service.app
+        self._admin = Admin(self.app.journal)
+        self._next_tick = math.floor(time.time()) + 1
+        self._numbers = itertools.count()
+        self._requests: list[tuple[Expectation, Callable[[], object]]] = []
+        self._agenda = sched.scheduler()
+        self._deck: list[Callable[[], None]] = []
+        self._agenda.enter(0, 0, self._poll)
+        if has_load:
+            self._agenda.enter(0, 0, self._submit_next)
+
+    def run_due(self) -> None:
+        with self.lock:
+            self._agenda.run(blocking=False)
+
+    def unfinished(self) -> list[Expectation]:
+        return [job for job in list(self.jobs.values()) if job.status is None]
+
+    # The load
+
+    def _submit_next(self) -> None:
+        if not self.is_submitting:
+            return
+        if not self._deck:
+            self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
+            self._deck += [self._shipment, self._subscription, self._repetition]
+            self._rng.shuffle(self._deck)
+        self._deck.pop()()
+        self._agenda.enter(SUBMIT_SECONDS, 0, self._submit_next)
+
+    def _submit(self, handler: str, keys: list[str], delay: float = 0) -> Expectation:
+        name = f"{handler}-{next(self._numbers)}"
+        texts: dict[str, str | None] = {f"{name}/{key}": None for key in keys}
+        job = self.jobs[name] = Expectation(handler, name, texts, time.time() + delay)
+        self._request(job, partial(self._service.handlers[handler].submit, name, id=name, delay=delay or None))
+        return job
+
+    def _request(self, job: Expectation, request: Callable[[], T]) -> T:
+        """Make a request, and keep it so that it can be repeated after a failover."""
+        self._requests.append((job, request))
+        return patiently(request)
+
+    def _handle(self, job: Expectation) -> Any:
+        return self._service.handlers[job.handler].job(job.id)
+
+    def _order(self) -> None:
+        self._submit("order", ["reserve", "charge", "mail"], delay=self._rng.choice([0, 0, 1.5]))
+
+    def _refund(self) -> None:
+        self._submit("refund", ["restock", "goods", "postage"])
+
+    def _chat(self) -> None:
+        job = self._submit("chat", [])
+        for number in range(service.MESSAGES):
+            text = job.texts[f"{job.id}/{number}"] = f"message {number}"
+            deliver = partial(self._handle(job).deliver, "message", text, id=text)
+            self._agenda.enter(number * 0.3, 0, self._request, (job, deliver))
+
+    def _expense(self) -> None:
+        job = self._submit("expense", ["charge"])
+
+        def approve() -> None:
+            with contextlib.suppress(JobNotFoundError):  # It has expired.
+                is_taken = self._handle(job).deliver("approval", "approved")
+                job.texts[f"{job.id}/charge"] = "approved" if is_taken else "expired"
+
+        self._agenda.enter(service.APPROVAL_TIMEOUT + self._rng.uniform(-0.1, 0.3), 0, self._request, (job, approve))
+
+    def _bookings(self) -> None:
+        for _ in range(4):
+            self._submit("booking", ["charge"])
+
+    def _shipment(self) -> None:
+        parcels = [f"{number}/{action}" for number in range(service.PARCELS) for action in ("pack", "ship")]
+        self._submit("shipment", [*parcels, "charge"])
+
+    def _subscription(self) -> None:
+        job = self._submit("subscription", [])
+
+        def cancel() -> None:
+            with contextlib.suppress(JobNotFoundError):  # An earlier try succeeded, and the job has expired.
+                self._handle(job).cancel("no longer wanted")
+            job.cancelled_at = time.time()
+
+        self._agenda.enter(self._rng.uniform(0, 1.5), 0, self._request, (job, cancel))
+
+    def _repetition(self) -> None:
+        """Submit an earlier job again. It may have expired by now."""
+        if earlier := [job for job in self.jobs.values() if job.handler != "tick"]:
+            job = self._rng.choice(earlier)
+            patiently(partial(self._service.handlers[job.handler].submit, job.id, id=job.id))
+
+    def _expect_ticks(self) -> None:
+        while self.is_submitting and self._next_tick <= time.time():
+            at = datetime.fromtimestamp(self._next_tick, UTC)
+            name = service.tick_id(at)
+            job = self.jobs[name] = Expectation("tick", name, {f"{name}/charge": None}, self._next_tick)
+            self._requests.append((job, partial(self._service.handlers["tick"].submit, at, id=name)))
+            self._next_tick += 1
+
+    def _poll(self) -> None:
+        self._expect_ticks()
+        for job in self.unfinished():
+            patiently(partial(self._update, job))
+        for info in patiently(lambda: list(self.app.jobs(status="parked"))):
+            patiently(partial(self._attend_to, info))
+        self._agenda.enter(POLL_SECONDS, 0, self._poll)
+
+    def _update(self, job: Expectation) -> None:
+        try:
+            info = self._handle(job).info()
+        except JobNotFoundError as error:
+            if error.reason == "expired":
+                job.status = "expired"
+            return
+        if info.status in ("completed", "cancelled"):
+            job.status, job.receipts = info.status, info.result or {}
+
+    # The operator
+
+    def _attend_to(self, info: JobInfo) -> None:
+        """Resolve an effect from the provider's record, but only if no process can still report its outcome."""
+        if info.reason != "uncertain" or not isinstance(info.key, tuple) or "mail" not in info.key:
+            self.parked_without_cause[info.id] = info
+            return
+        record, key = self.app.journal.record(info.key), str(info.key[-1])
+        if record is None or record.phase != "uncertain":
+            return
+        started_at = max(event.at for event in self.app.journal.history(info.key) if event.phase == "intent") / 1e9
+        cause = self._why_unknown(key, record, started_at)
+        if cause is None or time.time() < started_at + service.RUN_TIMEOUT + service.GRACE:
+            return
+        receipts = [entry.receipt for entry in self._provider.entries if entry.request.key == key and entry.receipt]
+        outcome = Accepted({key: receipts[0]}) if receipts else NotPerformed("not in the provider's record")
+        with contextlib.suppress(EffectConflictError, EffectInFlightError):
+            self._admin.resolve(info.key, outcome, actor="operator", reason=cause, expected_position=record.position)
+            self.interventions.append((key, cause))
+
+    def _why_unknown(self, key: str, record: EffectRecord, started_at: float) -> str | None:
+        attempts = [entry for entry in self._provider.entries if entry.request.key == key]
+        for entry in attempts:
+            if abs(entry.request.started_at - started_at) < 0.001 and entry.outcome in ("reply lost", "request lost"):
+                return "the provider did not answer"
+        if self._faults.lost_history(started_at, record.last_at / 1e9):
+            return "a failover lost the outcome"
+        pid = dict(read_lines(self._site.directory / "owners.jsonl"))[record.owner]
+        end = self._faults.exit_of(pid)
+        if end is None or end.ended_at == math.inf:
+            return None
+        others = [fault for fault in self._faults.between(started_at, end.ended_at, pid) if fault is not end]
+        impaired = sum(min(fault.ended_at, end.ended_at) - max(fault.started_at, started_at) for fault in others)
+        if end.started_at - started_at - impaired > REPORT_SECONDS:
+            return None
+        if end.kind == "SIGKILL":
+            return "the worker was killed"
+        return "the worker was stopped during an outage" if others else None
+
+    def repeat_requests(self, safe: set[str]) -> None:
+        """After a failover, repeat all that was asked for the jobs whose IDs are not in `safe`. Hold `lock`."""
+        self._expect_ticks()
+        for job, request in self._requests:
+            if job.id not in safe:
+                job.status, job.is_rewound = None, True
+                with contextlib.suppress(JobNotFoundError):  # It has expired.
+                    patiently(request)
+
+    def confirm_restore(self) -> None:
+        patiently(partial(self._admin.confirm_restored, actor="operator", reason="all was submitted again"))
+        assert (restored := patiently(self.app.journal.restored))
+        assert restored.confirmed_at

@@ -1,0 +1,201 @@
+"""The workers and the database server, the faults that they suffer, and the record of those faults."""
+
+import contextlib
+import math
+import os
+import random
+import shutil
+import signal
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+import journal
+from tests.faults.chaos.service import SILENCE, Site, work
+from tests.faults.crash.support.processes import KILLED, Processes
+from tests.faults.postgres.audit import wait_for_row
+from tests.faults.postgres.network import Proxy
+from tests.support.postgres import Cluster, sql
+
+DURATION_SECONDS_MAX: Final = 2.5 * SILENCE
+LOSSY: Final = "asynchronous failover"
+
+
+@dataclass
+class Fault:
+    """A fault of the worker `pid`, or of the server if that is `None`. Times are in seconds since the epoch."""
+
+    kind: str
+    pid: int | None
+    started_at: float
+    ended_at: float = math.inf
+
+
+class Faults(list[Fault]):
+    @contextlib.contextmanager
+    def during(self, kind: str, pid: int | None = None) -> Iterator[None]:
+        self.append(fault := Fault(kind, pid, time.time()))
+        yield
+        fault.ended_at = time.time()
+
+    def between(self, start: float, end: float, pid: int | None = None) -> list[Fault]:
+        """Return the faults of the server and of one worker that overlap a period, in the order of their starts."""
+        return [one for one in self if one.pid in (None, pid) and one.started_at <= end and one.ended_at >= start]
+
+    def lost_history(self, start: float, end: float) -> bool:
+        return any(fault.kind == LOSSY for fault in self.between(start, end))
+
+    def exit_of(self, pid: int) -> Fault | None:
+        return next((one for one in self if one.pid == pid and one.kind in ("SIGKILL", "SIGTERM")), None)
+
+
+class Server:
+    """A PostgreSQL primary with a synchronous standby. Each client reaches the primary through a proxy of its own."""
+
+    def __init__(self, faults: Faults, rng: random.Random, *, is_lossless: bool) -> None:
+        self._faults = faults
+        self._rng = rng
+        self._query = "?failover=lossless" if is_lossless else ""
+        self._clusters = [Cluster()]
+        self._proxies: list[Proxy] = []
+
+    @property
+    def primary(self) -> Cluster:
+        return self._clusters[0]
+
+    def start(self) -> None:
+        self.primary.start(wal_keep_size="32MB", wal_retrieve_retry_interval="100ms")
+        journal.open(self.primary.url + self._query).close()
+        sql(self.primary.url, f"UPDATE header SET silent_after = '{SILENCE} seconds'")
+        self.primary.stop("fast")
+        self.primary.start(synchronous_standby_names="*")
+        self._add_standby()
+
+    def close(self) -> None:
+        for proxy in self._proxies:
+            proxy.close()
+        while self._clusters:
+            self._remove_primary()
+
+    def connect(self) -> tuple[Proxy, str]:
+        """Return a new proxy, and the journal's URL through it."""
+        self._proxies.append(proxy := Proxy(self.primary.port))
+        return proxy, proxy.url + self._query
+
+    def crash(self) -> None:
+        with self._faults.during("server crash"):
+            self.primary.stop()
+            time.sleep(self._rng.uniform(0, DURATION_SECONDS_MAX))
+            self.primary.start()
+            self._wait_for_standby()
+
+    def fail_over(self) -> None:
+        with self._faults.during("synchronous failover"):
+            self.promote_standby()
+
+    def detach_standby(self) -> None:
+        """Let the primary commit without its standby, which then falls behind."""
+        sql(self.primary.url, "ALTER SYSTEM SET synchronous_standby_names = ''")
+        self._clusters[1].stop("fast")
+        sql(self.primary.url, "SELECT pg_reload_conf()")
+
+    def promote_standby(self) -> None:
+        """Crash the primary and replace it. Commits then wait for a new standby."""
+        self._remove_primary()
+        if not (self.primary.directory / "postmaster.pid").exists():
+            self.primary.start()
+        self.primary.promote()
+        for proxy in self._proxies:
+            proxy.redirect(self.primary.port)
+        self._add_standby()
+
+    def _remove_primary(self) -> None:
+        cluster = self._clusters.pop(0)
+        cluster.stop()
+        shutil.rmtree(cluster.directory)
+
+    def _add_standby(self) -> None:
+        self._clusters.append(standby := Cluster(standby_of=self.primary))
+        standby.start()
+        self._wait_for_standby()
+
+    def _wait_for_standby(self) -> None:
+        wait_for_row(self.primary.url, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+
+
+class Worker:
+    """A worker process that is replaced whenever it has ended. Each fault returns when it is over."""
+
+    def __init__(
+        self, processes: Processes, site: Site, proxy: Proxy | None, faults: Faults, rng: random.Random, bug: str | None
+    ) -> None:
+        self._processes = processes
+        self._site = site
+        self._proxy = proxy
+        self._faults = faults
+        self._rng = rng
+        self._bug = bug
+        self._host = ""
+        self._start()
+
+    def faults(self) -> list[Callable[[], None]]:
+        faults = [self.kill, self.terminate, self.suspend]
+        return faults if self._proxy is None else [*faults, self.hold_packets, self.refuse_connections]
+
+    def _start(self) -> None:
+        # On the same host, the new process can see that the old one is dead. Other hosts only notice its silence.
+        if not self._host or self._rng.random() < 0.5:
+            self._host = f"host-{self._rng.getrandbits(32):x}"
+        self._process = self._processes.start(work, self._site, self._host, self._bug)
+        self._process.receive()
+
+    def _replace(self) -> None:
+        self._processes.release(self._process)
+        time.sleep(self._rng.uniform(0, 0.5))
+        self._start()
+
+    def _pause(self) -> None:
+        time.sleep(self._rng.uniform(0, DURATION_SECONDS_MAX))
+
+    def check(self) -> None:
+        """Raise if the process has exited by itself."""
+        if self._process.exits_within(0):
+            self._process.value()
+            raise AssertionError(f"worker {self._process.pid} exited early")
+
+    def close(self) -> None:
+        self._process.kill()
+
+    def shut_down(self) -> None:
+        self.check()
+        os.kill(self._process.pid, signal.SIGTERM)
+        self._process.value()
+
+    def kill(self) -> None:
+        self.check()
+        with self._faults.during("SIGKILL", self._process.pid):
+            assert self._process.kill() == KILLED
+        self._replace()
+
+    def terminate(self) -> None:
+        with self._faults.during("SIGTERM", self._process.pid):
+            self.shut_down()
+        self._replace()
+
+    def suspend(self) -> None:
+        self.check()
+        with self._faults.during("SIGSTOP", self._process.pid):
+            self._process.stop()
+            self._pause()
+            self._process.resume()
+
+    def hold_packets(self) -> None:
+        assert self._proxy is not None
+        with self._faults.during("partition that holds packets", self._process.pid), self._proxy.holding():
+            self._pause()
+
+    def refuse_connections(self) -> None:
+        assert self._proxy is not None
+        with self._faults.during("partition that cuts connections", self._process.pid), self._proxy.refusing():
+            self._pause()

@@ -1,0 +1,105 @@
+"""The recipient of all effects: a TCP server that keeps its own record, and that is slow and fails at random."""
+
+import random
+import socket
+import socketserver
+import threading
+import time
+from typing import Final, Literal
+
+import msgspec
+
+Outcome = Literal["answered", "reply lost", "request lost", "refused", "throttled", "too late"]
+
+WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request lost": 3, "refused": 7, "throttled": 1}
+LATENCY_SECONDS_MAX: Final = 0.2
+"""The longest delay in each direction. A request can thus arrive after its sender has died."""
+
+
+class Request(msgspec.Struct, frozen=True):
+    """An attempt or a lookup. Times are in seconds since the epoch.
+
+    Attributes:
+        action: The name of the effect, or "lookup".
+        key: Says what the effect is for. The checks count by this, so they do not rely on `reference`.
+        reference: The idempotency key, by which the provider deduplicates and looks up.
+        started_at: The recorded time of the attempt's intent.
+        expires_at: After this time the request is refused, which is the promise behind `run_timeout` and `grace`.
+    """
+
+    action: str
+    reference: str
+    pid: int
+    key: str = ""
+    text: str = ""
+    started_at: float = 0
+    expires_at: float = float(2**40)
+    is_idempotent: bool = False
+
+
+class Reply(msgspec.Struct, frozen=True):
+    outcome: Outcome
+    receipt: str | None = None
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """An attempt in the provider's record. It has a `receipt` if it was carried out, and not deduplicated."""
+
+    request: Request
+    outcome: Outcome
+    receipt: str | None
+    arrived_at: float
+    answered_at: float
+
+
+def ask(port: int, request: Request) -> Reply:
+    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as replies:
+        connection.sendall(msgspec.json.encode(request) + b"\n")
+        return msgspec.json.decode(replies.readline(), type=Reply)
+
+
+class Provider(socketserver.ThreadingTCPServer):
+    request_queue_size = 128
+
+    def __init__(self, rng: random.Random) -> None:
+        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+        self.port = self.server_address[1]
+        self.entries: list[Entry] = []
+        self._rng = rng
+        self._receipts: dict[str, str] = {}
+        self._lock = threading.Lock()
+        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
+
+    def close(self) -> None:
+        self.shutdown()
+        self.server_close()
+
+    def finish_request(self, request: object, client_address: object) -> None:
+        assert isinstance(request, socket.socket)
+        try:
+            with request.makefile("rb") as lines:
+                if line := lines.readline():
+                    request.sendall(msgspec.json.encode(self._answer(msgspec.json.decode(line, type=Request))) + b"\n")
+        except ConnectionError:
+            pass  # The sender was killed.
+
+    def _answer(self, request: Request) -> Reply:
+        arrived_at = time.time()
+        time.sleep(self._rng.uniform(0, LATENCY_SECONDS_MAX))
+        with self._lock:
+            (outcome,) = self._rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+            if time.time() >= request.expires_at:
+                outcome = "too late"
+            answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
+            if request.action != "lookup":
+                receipt = self._carry_out(request) if outcome in ("answered", "reply lost") else None
+                self.entries.append(Entry(request, outcome, receipt, arrived_at, answered_at))
+            reply = Reply(outcome, self._receipts.get(request.reference))
+        time.sleep(max(answered_at - time.time(), 0))
+        return reply
+
+    def _carry_out(self, request: Request) -> str | None:
+        if request.is_idempotent and request.reference in self._receipts:
+            return None
+        receipt = self._receipts[request.reference] = f"receipt {len(self.entries)}"
+        return receipt
