@@ -91,7 +91,7 @@ class Checks:
                 yield f"the rate of ship was exceeded from {first} to {last}"
 
     def _concurrency(self, action: str, bound: int) -> Iterator[str]:
-        """A dead or silent worker holds no slot, so a call counts only while its worker cannot be either."""
+        """Count a call only while its worker cannot be dead or silent, because it would then hold no slot."""
         changes = []
         for entry in self._entries:
             request = entry.request
