@@ -437,14 +437,16 @@ class Queue:
                 self.observe(rows)
                 outcome.changed += [row for row in rows if isinstance(row.record, JobRecord)]
         own = results[len(outcome.results) :]
-        is_new = [self._note_choices(outcome, choices, result) for choices, result in zip(groups, own, strict=False)]
+        advanced = [self._note_choices(outcome, group, result) for group, result in zip(groups, own, strict=False)]
         for backlog, result in zip(backlogs, own[len(groups) :], strict=True):
-            if not isinstance(result, Receipt):
+            if isinstance(result, Receipt):
+                advanced.append(backlog.has_more)  # The pages that were read may have had only cancelled jobs.
+            else:
                 backlog.forget()
                 backlog.has_more = False
         outcome.errors += [result for result in own if isinstance(result, BaseException)]
         has_failed = any(isinstance(result, BaseException) for result in results)
-        outcome.has_progressed = bool(outcome.claims) or ((bool(outcome.results) or any(is_new)) and not has_failed)
+        outcome.has_progressed = bool(outcome.claims) or ((bool(outcome.results) or any(advanced)) and not has_failed)
 
     def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> bool:
         """Take account of the write for some jobs. Return false if it found only that their limits are full."""

@@ -1,0 +1,167 @@
+"""How workers share jobs, and what they do about corrupt rows and storage errors."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from journal import App, CorruptRecordError, EffectUnresolvedError, JournalBusyError, NotPerformed
+from journal._core.jobs import lanes, reading, sweeps
+from journal._core.jobs.queue import Queue
+from journal._job_keys import TIMERS
+from journal.app.worker import dispatcher, services
+from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Boom, Stub, raising
+from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
+
+
+@pytest.fixture
+def eager(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let workers do their periodic duties in every round."""
+    monkeypatch.setattr(services, "SWEEP_SECONDS", 0.001)
+    monkeypatch.setattr(dispatcher, "SWEEP_SECONDS", 0.001)
+    monkeypatch.setattr(services, "_LIVENESS_SECONDS", 0)
+
+
+@pytest.mark.usefixtures("eager")
+def test_worker_takes_over_the_share_of_a_busy_one(app: App) -> None:
+    blocker = BlockingStub()
+    work = app.handler(name="work")(lambda order: blocker() if order == "slow" else None)
+    work.submit("slow", id="slow")
+    with app.worker():
+        try:
+            blocker.wait_until_entered()
+            jobs = work.submit_all((str(number), number) for number in range(12))
+            with app.worker():
+                assert [job.result(TIMEOUT_SECONDS) for job in jobs] == [None] * 12
+        finally:
+            blocker.open()
+
+
+def test_worker_reads_past_pages_of_cancelled_jobs(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lanes, "PAGE_RECORDS", 1)
+    monkeypatch.setattr(lanes, "PAGE_JOBS", 1)
+    work = app.handler(name="work")(lambda order: site.done.append(order))
+    for job in work.submit_all((str(number), number) for number in range(7))[:-1]:
+        job.cancel()
+    site.recover()
+
+    assert site.done == [6]
+
+
+def test_listing_has_every_page_of_the_backlog(app: App) -> None:
+    app.handler(name="work")(lambda _: None).submit_all((str(number), number) for number in range(300))
+
+    assert [job.id for job in app.jobs()] == [str(number) for number in range(300)]
+
+
+@pytest.mark.usefixtures("eager")
+def test_worker_looks_for_jobs_again_after_a_failed_read(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = app.handler(name="work")(lambda _: app.wait_for("approval")).submit(1, id="a")
+    site.recover()
+    job.deliver("approval", "yes")
+    survey = Stub(JournalBusyError("journal", 1), Queue._survey_lanes)
+    monkeypatch.setattr(Queue, "_survey_lanes", lambda *arguments: survey(*arguments))
+
+    with app.worker():
+        assert job.result(TIMEOUT_SECONDS) == "yes"
+
+
+def test_corrupt_row_of_one_handler_does_not_stop_another(site: Site, app: App) -> None:
+    def get(keys: Sequence[bytes]) -> Any:
+        if reading.handler_cursor_key("broken") in keys:
+            raise CorruptRecordError(None, "bad checksum")
+        return real_get(keys)
+
+    for name in ("broken", "healthy"):
+        app.handler(name=name)(lambda order: site.done.append(order)).submit(name, id="a")
+    real_get = app.journal._store.get
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(CorruptRecordError):
+        patch.setattr(app.journal._store, "get", get)
+        site.recover()
+
+    assert site.done == ["healthy"]
+
+
+def test_corrupt_timer_does_not_hold_up_later_ones(site: Site, app: App) -> None:
+    def scan(start: bytes, end: bytes, limit: int) -> Any:
+        rows = real_scan(start, end, limit)
+        return [replace(row, record=None, problem="bad checksum") if row.key == first.key else row for row in rows]
+
+    jobs = app.handler(name="nap")(lambda seconds: app.sleep("nap", seconds)).submit_all([("1", 10), ("2", 20)])
+    site.recover()
+    real_scan = app.journal._store.scan
+    (first,) = reading.first_rows(app.journal._store, TIMERS, 1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(app.journal._store, "scan", scan)
+        site.recover(after=20)
+
+    assert [status(job) for job in jobs] == [("waiting", "sleep"), COMPLETED]
+
+
+def break_commits(patch: pytest.MonkeyPatch, app: App) -> None:
+    patch.setattr(app.journal._store, "commit", Stub(JournalBusyError("journal", 1)))
+
+
+def test_job_whose_end_could_not_be_recorded_runs_again_without_a_failure(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    body = Stub(lambda: break_commits(monkeypatch, app), "done")
+    job = app.handler(name="work")(lambda _: body()).submit(1, id="a")
+    with pytest.raises(JournalBusyError):
+        site.recover()
+    monkeypatch.undo()
+    site.recover()
+
+    assert (job.result(0), job.info().failures) == ("done", 0)
+
+
+def test_cancelled_job_of_a_dead_worker_holds_its_group_for_the_grace_period(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def release(body: Any) -> Any:
+        app = site.deploy()
+        charge = app.effect(name="charge", grace=60)(lambda: body())
+        charge.reconcile(lambda: raising(NotPerformed())())
+        return app.handler(name="fulfil", ordered_by=lambda _: "ann")(lambda _: charge())
+
+    release(lambda: break_commits(monkeypatch, site.app)).submit_all([("1", 1), ("2", 2)])
+    with pytest.raises(JournalBusyError):
+        site.recover()
+    fulfil = release(lambda: site.done.append("charge"))
+    fulfil.job("1").cancel()
+    site.recover()
+    site.recover(after=59)
+    assert site.done == []
+
+    site.recover(after=1)
+    assert site.done == ["charge"]
+
+
+@pytest.mark.usefixtures("eager")
+def test_worker_keeps_checking_a_job_with_an_invalid_operation(app: App) -> None:
+    priority = Stub(Boom(), Boom(), Boom(), 1)
+    job = app.handler(name="work", priority=lambda _: priority())(lambda _: "done").submit(1, id="a")
+
+    with app.worker():
+        wait_until(lambda: status(job) == COMPLETED)
+
+
+@pytest.mark.usefixtures("eager")
+def test_lookup_in_progress_is_not_started_again(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    def find() -> str:
+        site.done.append("lookup")
+        target = searches.count + 2
+        wait_until(lambda: searches.count >= target)
+        return "found"
+
+    app = site.deploy(concurrency=2)
+    charge = app.effect(name="charge", key=lambda order: order, grace=0)(lambda order: 1 / 0)
+    charge.reconcile(find)
+    with pytest.raises(EffectUnresolvedError):
+        charge(1)
+    monkeypatch.setattr(sweeps, "due_lookups", searches := Stub(sweeps.due_lookups))
+    site.recover()
+
+    assert (charge(1), site.done) == ("found", ["lookup"])
