@@ -239,15 +239,17 @@ class Queue:
         return bool(self.unadmitted)
 
     def admit(self) -> Steps[list[Row[Any]]]:
-        """Run the intake for one page of the next handler that needs it. Return the records that were written."""
-        for name, position in list(self.unadmitted.items())[:1]:
-            del self.unadmitted[name]
-            progress = yield from intake.admit(self._app.ctx, self.handlers[name])
-            if progress.has_more:
-                self.unadmitted[name] = position if progress.through < position else 0
-            self.observe(progress.changed)
-            return progress.changed
-        return []
+        """Run the intake for one page of the next handler that needs it. Return the records that were written.
+
+        Call this only if `needs_intake` returns true.
+        """
+        name = next(iter(self.unadmitted))
+        position = self.unadmitted.pop(name)
+        progress = yield from intake.admit(self._app.ctx, self.handlers[name])
+        if progress.has_more:
+            self.unadmitted[name] = position if progress.through < position else 0
+        self.observe(progress.changed)
+        return progress.changed
 
     def _read_submitted(self) -> None:
         streams = set()

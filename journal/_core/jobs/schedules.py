@@ -176,11 +176,10 @@ class Ticker:
         streams: list[str] = []
         while self.next_at() <= now and len(names) < PAGE_RECORDS:
             names.append(heapq.heappop(self._upcoming)[1])
-        if not names:
-            return []
         self._held.update(names)
-        rows = yield Read(lambda reader: reader.get([keys.SCHEDULES + name.encode() for name in names]))
-        for name, row in zip(names, rows, strict=True):
+        rows = yield Read(partial(reading.get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
+        for name in names:
+            row = rows[keys.SCHEDULES + name.encode()]
             handler, spec = self._schedules[name]
             # A failover may have lost the record.
             current = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, self._starts[name], now))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from journal import errors
-from journal._codec.payloads import TypeMismatchError, ValueRejectedError
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.blocking import block_delayed
 from journal._core.jobs.execution import Execution
@@ -81,9 +80,7 @@ class JobStep:
             yield from block_delayed(execution, self._turn, self._policy, self._permit, delayed)
         except CallbackError as wrapper:
             yield from self._after_failure(wrapper.error)
-        except TypeError as error:
-            if not isinstance(error.__cause__, ValueRejectedError | TypeMismatchError):
-                raise
+        except TypeError as error:  # The result cannot be stored.
             raise execution.park("failed", error) from None  # Running it again would cost as much, and end the same.
         return None
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from typing import Any, Final
 
 import msgspec
@@ -38,7 +39,7 @@ def is_permanent(policy: Policy, error: BaseException) -> bool:
     return isinstance(error, policy.permanent) and not isinstance(error, RunTimeoutError | RetryAfter)
 
 
-class AppCall:
+class AppCall(ABC):
     """The base of an app's effect calls. Subclasses complete it to a `Supervisor`, which documents the methods.
 
     Attributes:
@@ -64,9 +65,9 @@ class AppCall:
             return None
         return "not-performed" if isinstance(error, (NotPerformed, *self.policy.not_performed)) else None
 
+    @abstractmethod
     def commit_intent(self, write: Write) -> Steps[Any]:
         """Commit an intent."""
-        raise NotImplementedError
 
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome of a successful run."""

@@ -166,6 +166,7 @@ def _expire(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
         result = yield from execution.record_all([Update(call, {"answer": ()})], extra=expiry)
     except _ValueArrived:
         execution.replay.give_way(turn)
+        yield Read(partial(execution.history.inbox.read, name=call.name))
         return False
     return isinstance(result, Receipt)
 
