@@ -9,7 +9,7 @@ import pytest
 import journal
 from journal._core.log import outbox
 from journal._records import OutboxRow
-from journal._store import OUTBOX, Pending, Write, encode, pack_u64
+from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
 
@@ -107,3 +107,19 @@ def test_entry_whose_id_is_reused_during_a_drain_is_not_lost(tmp_path: Path) -> 
         replacements.append(encode(outbox.new_entry(j._ctx, j._handle.hooks.schema, "s", ("new", 2), "")))
         j.drain()
         assert [one.op_id for one in j.read()] == ["new"]
+
+
+def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
+    with open_with_entries(tmp_path, ("replaced", 1), ("next", 2)) as j:
+        j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), b"junk")]))])
+        assert len(list(outbox.find_malformed(j._store))) == 1
+        assert j.drain() == 1
+        assert j.retry_refused(1)
+
+        assert j.drain() == 0
+        assert ["malformed" in str(entry.reason) for entry in j.outbox()] == [True]
+
+
+def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
+    with pytest.raises(journal.CorruptRecordError):
+        outbox.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -191,3 +192,14 @@ def test_deep_verify_detects_snapshot_that_differs_from_replay(open_journal: Ope
 
     assert list(j.verify()) == []
     assert [(finding.table, finding.position) for finding in found] == [("snapshots", 2)]
+
+
+@pytest.mark.parametrize("count", [2, 300])
+def test_append_catches_up_with_operations_from_another_process(open_journal: Open, count: int) -> None:
+    j = open_journal(state=Reducer(int, lambda total, number: total + number, int))
+    j.append("s", 1, op_id="first")
+    with mock.patch.object(type(j._handle.hooks.states), "put"):
+        j.append_all("s", [(str(number), 1) for number in range(count)])
+    j.append("s", 1, op_id="last")
+
+    assert j.load("s").state == count + 2

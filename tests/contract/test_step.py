@@ -6,11 +6,12 @@ from typing import Any
 import pytest
 
 from journal import Accepted, EffectInFlightError, Journal, NotPerformed
+from tests.support.apps import Crash
 from tests.support.journals import accept, wait_for_waiters
 from tests.support.peer import Peer
 from tests.support.recipient import FileRecipient
 from tests.support.stubs import Boom, Stub, unused
-from tests.support.threads import BlockingStub, start_together
+from tests.support.threads import BackgroundCall, BlockingStub, start_together
 
 
 def test_body_runs_once_and_its_result_is_recorded(j: Journal) -> None:
@@ -145,3 +146,15 @@ def test_first_recorded_result_wins(j: Journal, start_peer: Callable[..., Peer],
     assert mine == theirs == j.step("k", unused()) == "mine"
     assert j.head() == 1
     peer.finish()
+
+
+def test_waiting_caller_runs_the_step_if_the_first_is_interrupted(j: Journal) -> None:
+    interrupted = BlockingStub(Crash())
+    first = BackgroundCall(lambda: j.step("k", interrupted))
+    interrupted.wait_until_entered()
+    second = BackgroundCall(lambda: j.step("k", lambda: "second"))
+    wait_for_waiters(j, 1)
+    interrupted.open()
+
+    assert isinstance(first.error(), Crash)
+    assert second.result() == "second"

@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -164,3 +165,20 @@ def test_directory_without_a_journal_is_not_created(tmp_path: Path) -> None:
     assert "no journal found" in run("migrate", tmp_path / "missing").output
     assert "--sql needs a postgresql:// URL" in run("migrate", tmp_path, "--sql").output
     assert list(tmp_path.iterdir()) == []
+
+
+def test_value_that_the_old_version_took_is_not_rejected_by_new_code(
+    old: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    migrate(old)
+    clock = ManualClock()
+    clock.advance(3 * HOUR)
+    shop = Shop(old, Path(shutil.copy(DIRECTORY / "deliveries.txt", tmp_path)), clock)
+    monkeypatch.setattr(shop.app, "wait_for", partial(shop.app.wait_for, returns=int))
+
+    with contextlib.closing(shop.app) as app:
+        for name in STATUSES.keys() - {"approved", "erased"}:
+            shop.job(name).cancel()
+        app.recover()
+
+        assert shop.statuses()["approved"] == ("parked", "code-changed")

@@ -79,3 +79,10 @@ def test_unstorable_argument_is_rejected_before_any_write(service: Service, kind
     with pytest.raises(TypeError, match="exclude="):
         service.finish(getattr(service, kind)(unused(), key=lambda: 1)(object()))
     assert service.app.journal.head() == 0
+
+
+def test_step_that_raised_runs_again_at_the_next_call(service: Service) -> None:
+    quote = service.step(Stub(Boom(), "cheap"), key=by_order)
+    with pytest.raises(Boom):
+        service.finish(quote(1))
+    assert service.finish(quote(1)) == "cheap"

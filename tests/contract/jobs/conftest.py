@@ -8,6 +8,7 @@ from journal import App
 from journal._core.jobs import execution, replay
 from journal.app import decorators
 from journal.app.worker import runner
+from tests.support.races import Races
 from tests.support.service import Site
 
 
@@ -38,3 +39,9 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the second for which an execution waits for its branches. Use it only if that wait has to expire."""
     for module in (decorators, execution, replay, runner):
         monkeypatch.setattr(module, "QUIET_SECONDS", 0.05)
+
+
+@pytest.fixture
+def races(monkeypatch: pytest.MonkeyPatch) -> Iterator[Races]:
+    yield (races := Races(monkeypatch))
+    assert races.pending == [], "the race did not happen"

@@ -9,6 +9,7 @@ from journal import App, InvalidCompactionError, JobCancelledError, JobConflictE
 from journal._core.jobs import children
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub, raising
+from tests.support.threads import wait_until
 
 WAITING = ("waiting", "job")
 
@@ -214,3 +215,46 @@ def test_maintenance_keeps_a_job_that_an_unfinished_job_may_read(site: Site, app
 
     site.run()
     assert (job.result(0), app.journal.reset("child")) == (7, 2)
+
+
+def test_wait_all_for_one_job_ends_at_its_timeout(site: Site, app: App) -> None:
+    packing = app.handler(name="pack")(lambda _: None).submit(1, id="c", delay=3600)
+    job = app.handler(name="fulfil")(lambda _: app.wait_all("packed", [packing], timeout=60)).submit(1, id="a")
+    site.recover()
+    site.recover(after=60)
+
+    assert job.result(0) == []
+
+
+def test_ordered_job_waits_for_a_child_whose_group_is_unknown(site: Site, app: App) -> None:
+    work: Any = app.handler(name="work", ordered_by=lambda order: 1 // order)(lambda _: work.submit(0, id="c").result())
+    job = work.submit(1, id="a")
+    site.recover()
+
+    assert (status(job), status(work.job("c"))) == (("waiting", "job"), ("parked", "invalid-operation"))
+
+
+def test_job_is_woken_once_if_two_of_its_sources_are_superseded_together(site: Site, app: App) -> None:
+    index = app.handler(name="index", ordered_by=lambda _: "a", debounce=60)(lambda _: None)
+
+    @app.handler
+    def publish(order: int) -> None:
+        app.wait_any("indexed", [index.job("1"), index.job("2")])
+
+    index.submit_all([("1", 1), ("2", 2), ("3", 3)])
+    job = publish.submit(1, id="a")
+    with app.worker(handlers=["publish"]):
+        wait_until(lambda: status(job) == ("waiting", "job"))
+    site.recover()
+
+    assert status(job) == COMPLETED
+
+
+def test_stream_is_compacted_up_to_the_jobs_that_are_still_needed(site: Site, app: App) -> None:
+    pack = app.handler(name="pack")(lambda _: None)
+    first = pack.submit(1, id="old")
+    app.handler(name="fulfil")(lambda _: pack.submit(2, id="c", delay=60).result()).submit(1, id="a")
+    site.recover()
+    position = first.info().operation_position
+
+    assert app.journal.compact(pack.stream, position) == position

@@ -273,3 +273,18 @@ def test_check_reports_a_new_wait_before_a_recorded_effect(site: Site) -> None:
     site.effect("charge")
     app.handler(name="fulfil")(lambda _: app.sleep("nap", 60))
     assert findings(app) == [("a", "diverged")]
+
+
+def test_check_reports_a_wait_that_has_moved_before_an_effect(site: Site, app: App) -> None:
+    charge, waits_first = site.effect("charge"), Stub(False, True)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if not waits_first():
+            charge()
+        app.wait_for("approval")
+
+    fulfil.submit(1, id="a")
+    site.recover()
+
+    assert findings(app) == [("a", "diverged")]

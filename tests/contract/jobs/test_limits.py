@@ -10,7 +10,9 @@ from unittest import mock
 import pytest
 
 from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
+from journal._core.jobs import permits
 from tests.support.apps import DAY
+from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
@@ -69,23 +71,18 @@ def test_delayed_call_has_no_intent_and_jobs_are_woken_only_when_they_can_run(si
     assert list(executions.values()) == [1, 2, 2, 2, 2, 2]
 
 
-def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site) -> None:
-    def clock() -> int:
-        return site.clock() - (lags.pop() if lags else 0)
+def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site, app: App, races: Races) -> None:
+    def overtake() -> None:
+        for order in (4, 5):
+            send(order)
+            site.clock.advance(1)
 
-    lags: list[int] = []
-    app = site.deploy(clock=clock)
-    send = site.effect("send", limit=app.limit("provider", rate=(1, 10)))
-
-    @app.handler
-    def work(order: int) -> None:
-        if seconds(site) and len(site.done) == 1:
-            lags.append(10**9)  # The intent gets a time from before the job was woken.
-        send()
-
-    work.submit_all([("1", 1), ("2", 2)])
-    site.run()
-    assert (site.done, len(site.logger.named("job_started"))) == (["send"] * 2, 3)
+    send = site.effect("send", key=lambda order: order, limit=app.limit("provider", rate=(2, 1)))
+    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2), ("3", 3)])
+    site.recover()
+    races.before(permits.Permit, "taker", overtake)
+    site.recover(after=1)
+    assert (site.done, len(site.logger.named("job_started"))) == (["send"] * 5, 4)
 
 
 def test_new_calls_do_not_overtake_waiting_ones(site: Site, app: App) -> None:
@@ -452,3 +449,38 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
     finally:
         hung.open()
     wait_until(lambda: hung.count == 1)
+
+
+def test_direct_call_does_not_overtake_a_job_that_no_worker_has_woken(site: Site) -> None:
+    app = site.deploy(wait_timeout=0)
+    send = site.effect("send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))
+    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    site.recover()
+    site.clock.advance(10)
+
+    with pytest.raises(LimitExceededError):
+        send(3)
+
+
+def test_retry_after_holds_a_step_before_the_server_is_asked_again(
+    cluster: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(permits, "POLL_SECONDS", DAY)
+    body = Stub(RetryAfter(60))
+    quote = cluster.deploy(wait_timeout=0).step(name="quote", key=lambda order: order)(lambda order: body())
+    with pytest.raises(RetryAfter):
+        quote(1)
+
+    with pytest.raises(LimitExceededError):
+        quote(2)
+    assert body.count == 1
+
+
+def test_call_that_is_garbage_collected_requests_no_commit(app: App) -> None:
+    permit = permits.Permit(app._sessions.get().app, mock.Mock(), dict)
+    permit._number = 1
+    steps: Any = permit.releasing(request for request in [mock.sentinel.request])  # type: ignore[arg-type] # a stub
+    next(steps)
+    steps.close()
+
+    assert permit._number == 1

@@ -19,6 +19,7 @@ from journal import (
     Retry,
     Uncertain,
 )
+from journal._core.jobs import late_successes
 from journal._store import OwnerStatus
 from tests.support.apps import Crash
 from tests.support.postgres import free_port
@@ -102,9 +103,9 @@ def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, ap
 
 
 @contextlib.contextmanager
-def cut_off(cluster: Site, lookup: Any = None, **options: Any) -> Iterator[Any]:
+def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options: Any) -> Iterator[Any]:
     """Within the block, a worker is silent in the middle of an effect, and `cluster.app` is another. It then succeeds."""
-    provider = BlockingStub("first")
+    provider = BlockingStub(result)
     send = Stub(provider, "second")
 
     def release() -> Any:
@@ -168,6 +169,24 @@ def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> No
     cluster.admin.resume("effect", "charge", **BY)
     cluster.run()
     assert job.result(0) == "first"
+
+
+def test_job_applies_a_late_success_that_no_worker_has_seen(cluster: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(late_successes, "apply_all", lambda ctx: late_successes.apply_for_key(ctx, b"other"))
+    with cut_off(cluster, Stub(NotPerformed()), run_timeout=10) as job:
+        cluster.admin.pause("effect", "charge", **BY)
+        cluster.recover(after=11)
+    assert cluster.admin.duplicates() == []
+    cluster.admin.resume("effect", "charge", **BY)
+    cluster.run()
+    assert job.result(0) == "first"
+
+
+def test_late_success_whose_result_cannot_be_stored_leaves_the_job_parked(cluster: Site) -> None:
+    with cut_off(cluster, result=object()) as job:
+        cluster.recover()
+    cluster.run()
+    assert status(job) == ("parked", "uncertain")
 
 
 @pytest.mark.parametrize("idempotent,duplicates", [(False, 1), (True, 0)])

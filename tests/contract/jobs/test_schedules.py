@@ -7,6 +7,9 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from journal import App, Retry
+from journal._core.jobs.options import ScheduleSpec
+from journal._core.jobs.schedules import ticks_after
+from journal._store import TIME_MAX
 from tests.support.apps import DAY
 from tests.support.service import BY, Site
 from tests.support.stubs import Boom, Stub
@@ -206,3 +209,8 @@ def test_workers_create_one_job_per_tick(site: Site, app: App) -> None:
 def test_bad_schedule_raises_at_decoration(when: Any, options: Any, error: type[Exception], text: str) -> None:
     with pytest.raises(error, match=text):
         App(":memory:").schedule(when, **options)
+
+
+@pytest.mark.parametrize("when,after", [(60, TIME_MAX - 1), ("0 0 */20 2 1L", 0)])
+def test_schedule_may_run_out_of_ticks(when: Any, after: int) -> None:
+    assert list(ticks_after(ScheduleSpec(when, "UTC", UTC, "all", overlap=True), after)) == []

@@ -1,0 +1,146 @@
+"""Changes that another process makes between two steps of a worker."""
+
+import contextlib
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from journal import App
+from journal._core.jobs import calls, changes, children, schedules, sweeps, topics, waits
+from journal._core.jobs.queue import Queue
+from journal._core.log import append
+from journal._core.maintenance import monitoring
+from journal.app.worker.dispatcher import Dispatcher
+from tests.support.apps import DAY
+from tests.support.races import Races
+from tests.support.service import BY, COMPLETED, Site, status
+
+
+def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app: App, races: Races) -> None:
+    job = app.handler(name="fulfil")(lambda _: app.wait_for("approval", timeout=0, default="no")).submit(1, id="a")
+    answers = []
+    races.before(waits, "_expire", lambda: answers.append(job.deliver("approval", "yes")))
+    app.recover()
+
+    assert (job.result(0), answers) == ("yes", [True])
+
+
+def test_wait_all_sees_a_value_that_arrives_while_the_job_is_suspended(app: App, races: Races) -> None:
+    job = app.handler(name="fulfil")(lambda _: app.wait_all("all", ["approval"])).submit(1, id="a")
+    races.before(changes, "end_quickly", lambda: job.deliver("approval"))
+    app.recover()
+
+    assert job.result(0) == ["approval"]
+
+
+def test_wait_all_sees_a_job_that_finishes_while_the_sources_are_checked(
+    app: App, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(topics, "in_checking_order", list)
+    pack = app.handler(name="pack")(lambda _: None)
+    first, second = pack.submit(1, id="1", delay=DAY), pack.submit(2, id="2", delay=DAY)
+    job = app.handler(name="fulfil")(lambda _: len(app.wait_all("all", [first, second]))).submit(1, id="a")
+    app.recover()
+    first.cancel()
+    races.after(sweeps, "_find_missing_source", second.cancel)
+    app.recover()
+    app.recover()
+
+    assert job.result(0) == 2
+
+
+def test_job_that_is_cancelled_while_its_timer_fires_stays_cancelled(site: Site, app: App, races: Races) -> None:
+    mail = site.effect("mail")
+    job = app.handler(name="remind")(lambda _: [app.sleep("nap", 60), mail()]).submit(1, id="a")
+    site.recover()
+    races.before(sweeps, "combine", job.cancel)
+    site.recover(after=60)
+
+    assert (job.info().status, site.done) == ("cancelled", [])
+
+
+def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) -> None:
+    pack = app.handler(name="pack")(lambda _: None)
+    job = app.handler(name="fulfil")(lambda _: pack.submit(1, id="c", delay=DAY).result()).submit(1, id="a")
+    app.recover()
+    races.after(children, "_read_children", app.recover)
+
+    assert job.cancel(children=True)
+    assert [each.status for each in app.jobs()] == ["cancelled"] * 2
+
+
+def test_handler_that_is_retired_during_a_recovery_runs_no_job(site: Site, app: App, races: Races) -> None:
+    mail = site.effect("mail")
+    app.handler(name="remind")(lambda _: mail()).submit(1, id="a")
+    races.before(Queue, "claim", lambda: site.admin.retire("remind", **BY))
+
+    assert (site.recover().completed, site.done) == (0, [])
+
+
+def test_job_runs_if_the_limit_that_was_full_has_room_again(site: Site, app: App, races: Races) -> None:
+    limit = app.limit("customers", rate=(1, 10)).by(lambda order: "ann")
+    work = app.handler(name="work", limit=limit)(lambda order: site.done.append(order))
+    _, waiting = work.submit_all([("1", 1), ("2", 2)])
+    races.before(
+        Dispatcher, "_make_everything_due", lambda: [waiting.cancel(), site.clock.advance(10), work.submit(3, id="3")]
+    )
+    site.recover()
+
+    assert site.done == [1, 3]
+
+
+@pytest.mark.lmdb
+def test_effect_runs_if_the_restore_is_confirmed_during_its_call(
+    site: Site, app: App, races: Races, tmp_path: Path
+) -> None:
+    mail = site.effect("mail")
+    job = app.handler(name="remind")(lambda _: mail()).submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+    with app.override(tmp_path / "backup"):
+        races.before(calls, "read_restored", app.journal.confirm_restored)
+        site.recover()
+
+        assert (status(job), site.done) == (COMPLETED, ["mail"])
+
+
+@pytest.mark.parametrize("has_job", [False, True])
+def test_tick_waits_for_a_pause_that_begins_just_before_its_commit(
+    site: Site, app: App, races: Races, has_job: bool
+) -> None:
+    report = app.schedule(60, name="report")(lambda at: site.done.append(at.minute))
+    if has_job:
+        report.submit(datetime(2026, 1, 1, 0, 1, tzinfo=UTC), id="2026-01-01T00:01:00Z", delay=60)
+    site.recover()
+    races.before(schedules, "_without_operation", lambda: site.admin.pause("handler", "report", **BY))
+    site.recover(after=60)
+    assert (len(list(app.jobs())), site.done) == (has_job, [])
+
+    site.admin.resume("handler", "report", **BY)
+    site.recover()
+    assert site.done == [1]
+
+
+def test_two_operators_who_run_a_schedule_create_one_job(site: Site, app: App, races: Races) -> None:
+    def run_now() -> Any:
+        site.clock.advance(1)
+        return site.admin.run_schedule("report", expected_position=0, **BY)
+
+    app.schedule(DAY, name="report")(lambda _: None)
+    site.recover()
+    races.before(append, "append", run_now)
+
+    assert run_now() is None
+    assert [job.id for job in app.jobs()] == ["2026-01-01T00:00:02Z-manual"]
+
+
+def test_job_that_expires_while_it_is_shown_has_a_shorter_timeline(path: Any, races: Races) -> None:
+    with contextlib.closing(Site(path)) as site:
+        app = site.deploy(retention=DAY)
+        app.handler(name="fulfil")(lambda _: "done").submit(1, id="a")
+        site.recover()
+        whole = site.admin.job("fulfil", "a").timeline
+        races.before(monitoring, "read_versions", lambda: site.recover(after=2 * DAY))
+
+        assert site.admin.job("fulfil", "a").timeline == [whole[0], whole[-1]]
