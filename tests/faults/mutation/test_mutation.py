@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.faults.mutation.__main__ import ROOT
+from tests.faults.mutation.targets import ROOT
 
 
 @pytest.mark.slow
