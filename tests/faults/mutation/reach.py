@@ -15,10 +15,12 @@ class Reach(NamedTuple):
     Attributes:
         seconds: The duration of each test, by node ID.
         lines: For each module, the tests that execute each line.
+        failed: The tests that failed.
     """
 
     seconds: dict[str, float]
     lines: dict[str, dict[int, list[str]]]
+    failed: list[str]
 
     def tests_for(self, module: str, line: int | None, seconds: float) -> list[str]:
         """Return the tests that reach a line, or any line if it is `None`, as far as they fit into `seconds`."""

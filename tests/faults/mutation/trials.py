@@ -104,8 +104,11 @@ class Trials:
         if failure := self._failure(*os.waitpid(child, 0)):
             raise SystemExit(f"the tests fail without any change: {failure}")
         reach = Reach(*json.loads(file.read_text()))
+        for test in reach.failed:
+            print(f"left out, because it fails without any change: {test}", flush=True)
+        usable = reach.seconds.keys() - reach.failed
         for module, lines in reach.lines.items():
-            reach.lines[module] = {int(line): tests for line, tests in lines.items()}
+            reach.lines[module] = {int(line): sorted(usable.intersection(tests)) for line, tests in lines.items()}
         return reach
 
     def _start(self, trial: Trial, session: pytest.Session, reach: Reach) -> None:
@@ -195,23 +198,37 @@ class _Tests:
         return True
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Any:
+    def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> Any:
         if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
-            os._exit(1)
+            self.fail(item.nodeid)
         return (yield)
+
+    def fail(self, test: str) -> None:
+        os._exit(1)
+
+
+class _FirstTests(_Tests):
+    """Runs the tests on unchanged code. A test that fails is noted, so that no mutant meets it."""
+
+    def __init__(self, seconds: dict[str, float], on_start: Callable[[str], None]) -> None:
+        super().__init__(seconds, on_start)
+        self.failed: list[str] = []
+
+    def fail(self, test: str) -> None:
+        self.failed.append(test)
 
 
 def _record_reach(session: pytest.Session, modules: list[str], file: pathlib.Path) -> None:
     paths = {module: str(path_of(module)) for module in modules}
     tracer = coverage.Coverage(data_file=None, config_file=False, include=list(paths.values()))
-    tests = _Tests({item.nodeid: HANG_SECONDS for item in session.items}, tracer.switch_context)
+    tests = _FirstTests({item.nodeid: HANG_SECONDS for item in session.items}, tracer.switch_context)
     with tracer.collect():
         tests.run(session)
     signal.setitimer(signal.ITIMER_REAL, 0)
     signal.setitimer(signal.ITIMER_PROF, 0)
     data = tracer.get_data()
     lines = {module: data.contexts_by_lineno(path) for module, path in paths.items()}
-    file.write_text(json.dumps(Reach(tests.seconds, lines)))
+    file.write_text(json.dumps(Reach(tests.seconds, lines, tests.failed)))
 
 
 def _run_trial(trial: Trial, tree: ast.Module, function: Any, session: pytest.Session, tests: dict[str, float]) -> None:
