@@ -1,12 +1,17 @@
 """Small rules of the job layer that mutation runs have shown no other test to check."""
 
 import asyncio
+from typing import Any
+from unittest import mock
 
 import pytest
 
 from journal import App, EffectUnresolvedError, NotPerformed
-from journal._core.jobs.states import combine
-from journal._store import Write
+from journal._core.jobs.lanes import Share
+from journal._core.jobs.late_successes import is_duplicate
+from journal._core.jobs.states import change, combine
+from journal._records import ACCEPTED, AT_MOST_ONCE, IDEMPOTENT, JobRecord
+from journal._store import Row, Write
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import BackgroundCall
@@ -63,7 +68,8 @@ def test_job_that_completes_without_an_earlier_effect_logs_it(site: Site, app: A
 
 
 def test_replay_may_not_leave_out_an_effect_whose_outcome_is_unknown(site: Site, app: App) -> None:
-    charge, mail = app.effect(name="charge", idempotent=True)(lambda: 1 / 0), site.effect("mail")
+    charge, mail = app.effect(name="charge")(lambda: 1 / 0), site.effect("mail")
+    charge.reconcile(lambda: None)
     choose = iter([charge, mail])
     job = app.handler(name="fulfil")(lambda _: next(choose)()).submit(1, id="a")
     site.run()
@@ -150,3 +156,99 @@ def test_writes_that_expect_different_versions_of_a_row_match_neither() -> None:
 
 def test_combined_write_keeps_the_incarnation_of_an_earlier_part() -> None:
     assert combine([Write(incarnation="a"), Write()]).incarnation == "a"
+
+
+def test_equal_calls_in_one_job_share_the_effect(site: Site, app: App) -> None:
+    mail = site.effect("mail", key=lambda order: order)
+    job = app.handler(name="fulfil")(lambda order: [mail(order), mail(order)]).submit(1, id="a")
+    site.recover()
+
+    assert (status(job), site.done) == (COMPLETED, ["mail"])
+
+
+def test_replay_ignores_the_arguments_of_a_step_with_a_key(site: Site, app: App) -> None:
+    quote, day = app.step(name="quote", key=lambda order: order)(lambda order, day: day), Stub("monday", "tuesday")
+    job = app.handler(name="fulfil")(lambda order: [quote(order, day()), app.sleep("nap", 60)][0]).submit(1, id="a")
+    site.run()
+
+    assert job.result(0) == "monday"
+
+
+def test_call_that_is_not_awaited_before_a_wait_for_a_value_parks_the_job(site: Site, app: App) -> None:
+    mail = site.async_effect("mail")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        mail()
+        await app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert "without awaiting 'mail'" in str(job.info().error)
+
+
+def test_job_whose_priority_is_invalid_is_parked_without_running(site: Site, app: App) -> None:
+    job = app.handler(name="work", priority=lambda order: 1 // order)(lambda _: None).submit(0, id="a")
+    site.recover()
+
+    assert (status(job), job.info().position) == (("parked", "invalid-operation"), 2)
+
+
+def test_surplus_of_a_worker_is_divided_among_the_others_last_first() -> None:
+    rows: list[Any] = [mock.Mock(record=mock.Mock(operation=position)) for position in range(40)]
+    shares = [Share(rank, workers=3, slots=1) for rank in range(3)]
+    rows = [row for row in rows if shares[0].includes(row.record)]
+    parts = [[row.record.operation for row in share.surplus(rows)] for share in shares]
+
+    assert parts[0] == []
+    assert sorted(parts[1] + parts[2]) == [row.record.operation for row in rows[2:]]
+    assert parts[1] == sorted(parts[1], reverse=True)
+
+
+def test_patch_keeps_its_answer_through_several_replays(site: Site, app: App) -> None:
+    mail, answers = site.effect("mail"), []
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        answers.append(app.patched("mail"))
+        app.sleep("before", 60)
+        mail()
+        app.sleep("after", 60)
+
+    fulfil.submit(1, id="a")
+    site.run()
+
+    assert answers == [True] * 3
+
+
+def test_effect_does_not_start_after_another_process_has_cancelled_the_job(site: Site, app: App) -> None:
+    mail = site.effect("mail")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        BackgroundCall(lambda: site.admin.cancel("fulfil", "a", actor="ann", reason="asked")).result()
+        mail()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert (job.info().status, site.done) == ("cancelled", [])
+
+
+def test_second_run_in_the_same_process_is_a_known_duplicate() -> None:
+    late = mock.Mock(guarantee=AT_MOST_ONCE, owner=1, attempts=1, first_at=5)
+    for attempts in (1, 2):
+        state = mock.Mock(record=mock.Mock(phase=ACCEPTED, owner=1, attempts=attempts, first_at=5))
+        assert is_duplicate(late, state) == (attempts == 2)
+    late.guarantee = IDEMPOTENT
+    assert not is_duplicate(late, state)
+
+
+def test_job_that_is_woken_forgets_the_fields_of_its_last_status() -> None:
+    fields: Any = {"handler": "work", "stream": "s", "epoch": 1, "op_id": "a", "operation": 1}
+    job = JobRecord(**fields, submitted_at=0, at=0, status="parked", note="why", assignee=7)
+    (woken,) = change(Row(b"", 2, job), "wake", 1).records
+
+    assert isinstance(woken, JobRecord)
+    assert (woken.note, woken.assignee) == (None, 0)

@@ -175,7 +175,7 @@ class _Tests:
         seconds: The usual duration of each test, by node ID. It is replaced by the measured one.
     """
 
-    def __init__(self, seconds: dict[str, float], on_start: Callable[[str], None] = lambda _: None) -> None:
+    def __init__(self, seconds: dict[str, float], on_start: Callable[[str], object] = lambda _: None) -> None:
         self.seconds = seconds
         self._on_start = on_start
 
@@ -210,7 +210,7 @@ class _Tests:
 class _FirstTests(_Tests):
     """Runs the tests on unchanged code. A test that fails is noted, so that no mutant meets it."""
 
-    def __init__(self, seconds: dict[str, float], on_start: Callable[[str], None]) -> None:
+    def __init__(self, seconds: dict[str, float], on_start: Callable[[str], object]) -> None:
         super().__init__(seconds, on_start)
         self.failed: list[str] = []
 
