@@ -15,7 +15,7 @@ from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import decode_key
 from journal._core.effects.ledger import is_open, read_effect
 from journal._core.jobs import reading, topics
-from journal._core.jobs.limits import Counts
+from journal._core.jobs.limits import Counts, has_just_joined
 from journal._core.jobs.pauses import replace_pause
 from journal._core.jobs.states import TRANSITIONS, JobEvent, change, combine, fresh_budgets, supersede
 from journal._core.requests import Context, Read, Steps
@@ -140,7 +140,10 @@ def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, count
     state = read_effect(reader, ending.effect) if ending.effect else None
     if state and state.position > row.position and _was_resolved(state.record, ending.reason):
         return [change(row, "release", at, needs=(), **fresh_budgets(job))]
-    for count in counts.load(topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)):
+    lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
+    if not job.needs and not job.counts:  # It has nothing to give up, so a count that has waiters does not change.
+        lines = [key for key in lines if not has_just_joined(reader, key, ending.limited_since)]
+    for count in counts.load(lines):
         counts.add_waiter(count, ending.needs, key)
     return [change(row, ending.event, at, **fields), topics.watch(ending.topics)]
 

@@ -35,6 +35,8 @@ That bounds the size of a record, and costs at most 1/64 of the rate.
 """
 _EXTRA_WAITERS: Final = 16
 """Waiters that are read beyond the free capacity, because some may turn out to need another count first."""
+_END_OF_LINE_NS: Final = 1_000_000_000
+"""The jobs that have joined a line within this time are its end."""
 
 
 def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[bytes, ...]:
@@ -52,6 +54,18 @@ def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[by
 def is_shared(count: bytes) -> bool:
     """Return whether a count is that of a whole limit, and not of one `by` value."""
     return not keys.split_count_key(count)[1]
+
+
+def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
+    """Return whether a job got in line for a count shortly before the time `since`.
+
+    If so, a newer call can get in line too without reading the count. That changes with every start, so on PostgreSQL a
+    decision that reads it often has to be repeated, and delays the calls that may start.
+    """
+    prefix = keys.waiters_prefix(Topic.LIMIT + count)
+    start = prefix + keys.limit_rank(0, max(since - _END_OF_LINE_NS, 0), b"")
+    end = prefix + keys.limit_rank(0, since, b"")
+    return any(row.problem is None for row in reader.scan(start, end, 1))
 
 
 class Count:
@@ -181,12 +195,15 @@ class Counts:
     def load(self, wanted: Iterable[bytes]) -> list[Count]:
         """Return some counts. Those that were not used before are read together."""
         wanted = list(wanted)
-        rows = get_all(self._reader, [LIMITS + key for key in wanted if key not in self._counts])
+        self.add(get_all(self._reader, [LIMITS + key for key in wanted if key not in self._counts]))
+        return [self._counts[key] for key in wanted]
+
+    def add(self, rows: Mapping[bytes, Row[LimitRecord] | None]) -> None:
+        """Use rows of `LIMITS` that the decision has read itself."""
         for row_key, row in rows.items():
             key = row_key[1:]
             bounds = self._declared.get(keys.split_count_key(key)[0])
             self._counts[key] = Count(key, row, bounds, self._now)
-        return [self._counts[key] for key in wanted]
 
     def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> Count | None:
         """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""

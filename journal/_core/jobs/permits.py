@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from journal import _job_keys as keys
-from journal._core.jobs.limits import Counts, counts_for
+from journal._core.jobs.limits import Counts, counts_for, has_just_joined
 from journal._core.jobs.options import POLL_SECONDS, AppContext, Policy
+from journal._core.jobs.reading import get_all
 from journal._core.jobs.states import combine
 from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
@@ -82,14 +83,20 @@ class Permit:
         `now` is the recorded time of the call's start.
         """
         app, wanted = self._app, self.counts()
+        is_new_in_line = bool(self._job and self._policy.limits and not self.since)
         self.since = self.since or now
         rank = keys.limit_rank(0, self.since, self._job or b"\xff")
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
-            if checks_pause and reader.get([keys.pause_key("effect", self._policy.name)])[0]:
+            if is_new_in_line and has_just_joined(reader, wanted[0], now):
+                raise Delayed(wanted[0])
+            pause_key = keys.pause_key("effect", self._policy.name)
+            rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
+            if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
             counts = Counts(reader, now, app.limits)
+            counts.add(rows)
             if blocker := counts.find_blocker(wanted, self._job, rank):
                 raise Delayed(blocker.key, blocker.retry_at(), is_reserved=self._job in blocker.reservations)
             for count in counts.load(wanted):
