@@ -1,7 +1,5 @@
 """Mutants that may survive, with reasons, by module and mutant name."""
 
-# ruff: noqa: E501 - the name of a mutant quotes its code
-
 from typing import Final
 
 EQUIVALENT: Final[dict[str, dict[str, str]]] = {
