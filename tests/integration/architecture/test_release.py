@@ -60,10 +60,11 @@ def test_wheel_has_license_and_entry_points(wheel: zipfile.ZipFile) -> None:
     assert "effect-journal = _effect_journal_pytest" in entry_points
 
 
-def test_core_has_three_dependencies_on_linux(wheel: zipfile.ZipFile) -> None:
+def test_core_has_four_dependencies_on_linux(wheel: zipfile.ZipFile) -> None:
     required = metadata_of(wheel).get_all("Requires-Dist", [])
 
     assert sorted(one.partition(">")[0] for one in required if ";" not in one) == [
+        "cronsim",
         "lmdb<4,",
         "msgspec",
         "structlog",
