@@ -6,13 +6,13 @@ from typing import Final
 ROOT: Final = pathlib.Path(__file__).resolve().parents[3]
 
 RECOVERY_TESTS: Final = (
-    "contract/test_recover*.py",
-    "contract/test_compact.py",
-    "contract/test_late_requests.py",
+    "contract/recovery/test_recover*.py",
+    "contract/maintenance/test_compact.py",
+    "contract/effects/test_late_requests.py",
     "contract/test_corruption.py",
 )
 EFFECT_TESTS: Final = tuple(
-    f"contract/test_{name}.py"
+    f"contract/**/test_{name}.py"
     for name in (
         *("effect", "run_effect", "reconcile", "*requests", "resolve_clear", "history_effects"),
         *("recover", "copies", "prune", "logs", "arguments", "concurrency", "effect_races", "runtime"),
@@ -35,19 +35,19 @@ TESTS: Final = {
     "recovery.intents": RECOVERY_TESTS,
     "recovery.window": RECOVERY_TESTS,
     "recovery.walker": RECOVERY_TESTS,
-    "journal._core.recover": (*RECOVERY_TESTS, "contract/test_prune.py", "contract/test_logs.py"),
+    "journal._core.recover": (*RECOVERY_TESTS, "contract/maintenance/test_prune.py", "contract/test_logs.py"),
     "journal._core.effects.ledger": ("unit/test_decisions.py", *EFFECT_TESTS),
     "journal._core.effects.protocol": EFFECT_TESTS,
     "journal._core.maintenance.resolution": (
-        "contract/test_resolve_clear.py",
-        "contract/test_backup.py",
-        "contract/test_prune.py",
+        "contract/maintenance/test_resolve_clear.py",
+        "contract/maintenance/test_backup.py",
+        "contract/maintenance/test_prune.py",
         "contract/app/test_admin.py",
-        "contract/test_late_requests.py",
+        "contract/effects/test_late_requests.py",
     ),
     "journal._core.effects.steps": (
-        "contract/test_step.py",
-        "contract/test_prune.py",
+        "contract/effects/test_step.py",
+        "contract/maintenance/test_prune.py",
         "contract/test_readonly.py",
         "contract/app/test_effects.py",
     ),
