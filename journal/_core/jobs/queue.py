@@ -123,9 +123,10 @@ class Queue:
         self._head = head
         try:
             yield Read(self._survey_handlers, basis=set())
+            # In this order, a job is found even if another worker fires its timer between the reads.
+            yield Read(self.read_next_timer, basis=set())
             basis: Basis = set()
             yield Read(partial(self._survey_lanes, basis), basis=basis)
-            yield Read(self.read_next_timer, basis=set())
         except BaseException:
             self.invalidate()
             raise

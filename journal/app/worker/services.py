@@ -137,13 +137,14 @@ class Services:
 
     def fire_timers(self) -> bool:
         """Make the jobs ready whose deadlines have passed, or whose limits have room again."""
-        if self._queue.next_timer_at > self._ctx.now():
+        due_at = self._queue.next_timer_at
+        if due_at > self._ctx.now():
             return False
         has_fired = self._sweep(sweeps.fire_timers(self._session.app))
         self._session.handle.read(self._queue.read_next_timer, set())
         if not has_fired:  # Another worker was first.
             self._queue.invalidate()
-        return has_fired
+        return has_fired or self._queue.next_timer_at != due_at
 
     def add_ticks(self) -> bool:
         """Append the ticks of schedules that are due."""

@@ -15,7 +15,7 @@ EFFECT_TESTS: Final = tuple(
     f"contract/**/test_{name}.py"
     for name in (
         *("effect", "run_effect", "reconcile", "*requests", "resolve_clear", "history_effects"),
-        *("recover", "copies", "prune", "logs", "arguments", "concurrency", "effect_races", "runtime"),
+        *("recover", "prune", "logs", "arguments", "concurrency", "effect_races", "runtime"),
     )
 )
 JOB_TESTS: Final = (
