@@ -1,8 +1,8 @@
 """An event-sourced journal for services that act on other systems.
 
-An effect is an action in another system, called the recipient. The journal records an intent before the effect runs,
+An effect is an action in another system, called the provider. The journal records an intent before the effect runs,
 and the outcome afterwards. If a crash leaves an intent without an outcome, the journal looks the effect up at the
-recipient instead of repeating the call.
+provider instead of repeating the call.
 """
 
 from journal._core.log.hooks import Reducer

@@ -44,10 +44,12 @@ class JobPage(msgspec.Struct, _Response, frozen=True):
 
 
 class FailureGroup(msgspec.Struct, _Response, frozen=True):
-    """Unfinished jobs with the same handler, status, reason and effect, whose errors differ only in IDs and numbers.
+    """Parked or retrying jobs that failed in the same way, as `Admin.failures` returns them.
+
+    They have the same handler, status, reason and effect, and their errors differ only in IDs and numbers.
 
     Attributes:
-        id: Selects these jobs as the filter `group`.
+        id: Pass it as `group=` to `Admin.jobs` or `Admin.preview` to select these jobs.
         effect: The name of the effect that stopped them, if there is one.
         error: The error of the job with the ID `example`, which is the oldest.
         since: The earliest time at which one of the jobs got its current status.
@@ -68,7 +70,7 @@ class Preview(msgspec.Struct, _Response, frozen=True):
     """The jobs that `Admin.apply` would retry or cancel.
 
     Attributes:
-        position: The end of the log when the preview was made. A job that changes after that is left alone.
+        position: Marks when the preview was made. `apply` leaves alone a job that changes after that.
         jobs: Up to ten of the `count` jobs.
         uncertain: Other matching jobs, which a retry leaves out because each needs `Admin.resolve`.
     """
@@ -82,14 +84,20 @@ class Preview(msgspec.Struct, _Response, frozen=True):
 
 
 class Applied(msgspec.Struct, _Response, frozen=True):
-    """How many jobs of a `Preview` were changed, and how many were skipped because they had changed since."""
+    """The result of `Admin.apply`: how many jobs it changed, and how many it skipped.
+
+    A job is skipped if it has changed since the preview.
+    """
 
     changed: int
     skipped: int
 
 
 class Traceback(msgspec.Struct, _Response, frozen=True):
-    """A failed attempt of the handler, effect or step called `name`. A lookup is listed under its effect."""
+    """The error and traceback of one failed attempt of the handler, effect or step called `name`.
+
+    A failed `reconcile` lookup has the name of its effect.
+    """
 
     at: int
     kind: str
@@ -99,7 +107,10 @@ class Traceback(msgspec.Struct, _Response, frozen=True):
 
 
 class Call(msgspec.Struct, _Response, frozen=True):
-    """A call in a job. For the `kind` "submit", the name is a stream and the key is `(stream, id)`."""
+    """A call that a handler made, such as an effect. `JobDetail` uses it to show where a replay took another path.
+
+    If the call submitted a child job, `kind` is "submit", `name` is the child's stream and `key` is `(stream, id)`.
+    """
 
     kind: str
     name: str
@@ -108,16 +119,16 @@ class Call(msgspec.Struct, _Response, frozen=True):
 
 
 class EffectDetail(msgspec.Struct, _Response, frozen=True):
-    """An effect with its arguments, jobs and operation.
+    """An effect's state, with its arguments and the jobs that called it, as `Admin.effect` returns it.
 
     Values are plain JSON, and `None` if they were erased or never stored.
 
     Attributes:
         name: The name of the `App` effect.
         jobs: The first 20 jobs that called it.
-        operation: The payload of the operation that caused it, which `stream` and `op_id` identify.
+        operation: The submitted or appended value that caused it, which `stream` and `op_id` identify.
         can_resend: Whether a job or a worker could run it again. `Admin.check_resolve` shows whether that is allowed.
-        is_resend_due: Whether a requested resend is waiting for a worker.
+        is_resend_due: Whether an operator has asked to send it again, and no worker has done so yet.
         worker: `<host>:<process ID>` while an attempt is running, and otherwise `None`.
     """
 
@@ -134,11 +145,13 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
 
 
 class Duplicate(msgspec.Struct, _Response, frozen=True):
-    """An at-most-once effect that ran again before an earlier attempt reported its success.
+    """An effect that happened twice, as `Admin.duplicates` lists it.
+
+    This can occur on PostgreSQL, if a worker that was cut off reports a success after the effect has run again.
 
     Attributes:
-        attempt: The number of that earlier attempt, which ended at time `at` with the result `proof`.
-        position: The position of its report. Pass it to `Admin.acknowledge` as `expected_position`.
+        attempt: The number of the attempt that reported late. It ended at time `at` with the result `proof`.
+        position: Identifies this report. Pass it to `Admin.acknowledge` as `expected_position`.
     """
 
     effect: EffectDetail
@@ -149,14 +162,14 @@ class Duplicate(msgspec.Struct, _Response, frozen=True):
 
 
 class JobDetail(msgspec.Struct, _Response, frozen=True):
-    """A job with its operation as plain JSON, its effects, and all of their records in log order.
+    """The result of `Admin.job`: a job's state, its submitted value as plain JSON, its effects and its history.
 
     Attributes:
         tracebacks: The failed attempts of the handler and of its calls, oldest first.
         children: The number of the job's children, for each status that occurs.
         awaited_jobs: Up to 20 unfinished jobs that it waits for, in a wait or because of `ordered_by`.
-        awaited_events: The names of the events that it waits for.
-        missing_call: For a `diverged` job, the recorded call that the replay did not reach.
+        awaited_events: The names under which it waits for a value from `Job.deliver`.
+        missing_call: If a replay took another path, the earlier call that the replay skipped.
         new_call: The call that the replay was about to make instead, or `None` if it was about to complete.
     """
 
@@ -189,8 +202,8 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
     """A running background worker, with the names of its handlers.
 
     Attributes:
-        jobs: The jobs that occupy its `concurrency` slots.
-        overdue: Its jobs that are past a `run_timeout`, or were cancelled, and cannot be interrupted.
+        jobs: The jobs that it is running, and that count against its `concurrency`.
+        overdue: Its jobs that are still in a call although they were cancelled or their `run_timeout` has passed.
     """
 
     host: str
@@ -203,7 +216,10 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
 
 
 class Pause(msgspec.Struct, _Response, frozen=True):
-    """A handler or an effect that the operator `actor` paused at time `at`. `position` is for `Admin.resume`."""
+    """A handler or an effect that the operator `actor` paused at time `at`.
+
+    To end only this pause, pass `position` to `Admin.resume` as `expected_position`.
+    """
 
     kind: Literal["handler", "effect"]
     name: str
@@ -214,15 +230,16 @@ class Pause(msgspec.Struct, _Response, frozen=True):
 
 
 class LimitStatus(msgspec.Struct, _Response, frozen=True):
-    """The use of a limit. A function without limits is listed in the same way while a `RetryAfter` holds it.
+    """How busy a limit from `App.limit` is, as `Status.limits` lists it.
 
-    If many `by` values are in use, `running` and `waiting` are lower bounds.
+    A function without a limit is listed too while it is held back because it raised `RetryAfter`. If the limit counts
+    separately for many values (`Limit.by`), `running` and `waiting` may be too low.
 
     Attributes:
         rate: The number of starts, and the period in seconds.
-        running: The slots in use. Only a limit with a `concurrency` has slots.
-        waiting: The jobs in line. Those that wait for a handler's limit without `by` count as pending instead.
-        held_until: The end of a `RetryAfter`.
+        running: The calls that are running. They are counted only if the limit has a `concurrency`.
+        waiting: The jobs that wait for the limit. For a handler's limit without `by`, they count as pending instead.
+        held_until: When the delay that a `RetryAfter` asked for ends.
         is_saturated: Whether jobs are in line, or the limit as a whole has no room.
     """
 
@@ -236,13 +253,13 @@ class LimitStatus(msgspec.Struct, _Response, frozen=True):
 
 
 class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
-    """A schedule. Its jobs are those of the handler `name`.
+    """When a schedule last ran and runs next, as `Status.schedules` lists it. `name` is its handler's name.
 
     Attributes:
         when: The cron expression, or the interval in seconds.
-        last_at: The latest tick that was created or skipped.
-        next_at: The tick after that, which may be in the past. It is `None` if this host lacks the time zone.
-        late_seconds: How long that tick has been due, or 0. It is 0 while the handler is paused.
+        last_at: The latest scheduled time that got a job or was skipped.
+        next_at: The scheduled time after that, which may be in the past. It is `None` if this host lacks the time zone.
+        late_seconds: How long ago `next_at` passed, or 0. It is 0 while the handler is paused.
         is_late: Whether `late_seconds` is more than a minute.
         position: Changes with each new job. Pass it to `Admin.run_schedule` as `expected_position`.
     """
@@ -258,7 +275,7 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
 
 
 class RunningCall(msgspec.Struct, _Response, frozen=True):
-    """An attempt of an effect that is running. `name` and `worker` are as in `EffectDetail`."""
+    """An effect that is running now. `name` is the effect's name, and `worker` is `<host>:<process ID>`."""
 
     key: StoredKey
     name: str | None
@@ -267,7 +284,9 @@ class RunningCall(msgspec.Struct, _Response, frozen=True):
 
 
 class UnconfirmedRestore(msgspec.Struct, _Response, frozen=True):
-    """A restore or failover at time `at`, and what `Admin.confirm_restored` would release.
+    """A restore from a backup, or a database failover, that an operator has yet to confirm.
+
+    The journal may have lost its latest records at time `at`, so it runs no new effect until `Admin.confirm_restored`.
 
     Attributes:
         id: Identifies this restore. Pass it as `expected_id`.
@@ -282,7 +301,7 @@ class UnconfirmedRestore(msgspec.Struct, _Response, frozen=True):
 
 
 class Status(msgspec.Struct, _Response, frozen=True):
-    """The unfinished work of a journal at time `at`.
+    """The result of `Admin.status`: the unfinished jobs, the problems and the workers at time `at`.
 
     Attributes:
         needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `duplicates`, `refused`, `restore` and
@@ -290,17 +309,18 @@ class Status(msgspec.Struct, _Response, frozen=True):
         pending: The backlog: jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         backlog_seconds: How long the oldest pending or overdue job, or outbox entry, has waited, or 0.
         uncertain: Effects with an uncertain outcome that no operator has resolved.
-        stalled: Other unfinished effects that are not running and that no worker will continue. An `App` effect that
-            certainly did not happen is counted only if no caller saw the failure. That is the case if an operator's
-            resend failed, or if a worker looked up a call that was made outside a job.
-        outbox: Outbox entries that wait to be appended.
+        stalled: Interrupted or failed effects that no worker will continue. An `App` effect that certainly did not
+            happen is counted only if no caller saw the failure, as when an operator's resend fails. The jobs of a dead
+            worker are not counted here. They count as `running` until another worker takes them over.
+        outbox: Submissions and deliveries that were made with `connection=`, and that the journal has not taken in yet.
+            They wait in a table called the outbox.
         outbox_seconds: How long the oldest outbox entry has waited, or 0.
-        refused: Outbox entries that could not be appended.
+        refused: Outbox entries that the journal rejected. See `Journal.outbox`.
         restore_unconfirmed: Whether `restore` is set.
         is_full: Whether the disk of an LMDB journal is full, or the last write of this process or of a worker was
             refused for lack of space. A worker cannot report that to a PostgreSQL server whose disk is full.
         overdue: The number of jobs in `WorkerInfo.overdue` of all workers.
-        duplicates: The number of `Admin.duplicates`.
+        duplicates: The number of effects that are known to have happened twice. See `Admin.duplicates`.
         oldest_call: The attempt of an effect that has been running for the longest time.
         effects: The names of the effects that apps have declared.
         limits: The limits that are in use, or that a running worker declares.

@@ -70,18 +70,20 @@ T = TypeVar("T")
 
 
 class Admin:
-    """Queries and actions for operators of an open journal. Its methods block, and threads may share it.
+    """Inspects and repairs jobs and effects from Python, as the `journal` command does: `Admin(app.journal)`.
 
-    Queries work on a read-only journal. A query is not atomic, so a job that changes during the query may be missed or
-    counted twice.
+    Its methods block, and threads may share it. Queries work on a read-only journal. A query is not atomic, so a job
+    that changes during the query may be missed or counted twice.
 
-    Each action takes an `actor` and a `reason`. Both are logged in an `operator_action` event and stored with the
-    records that the action appends. To reject an action if the job or effect has changed since the operator saw it,
-    pass the `position` that it had then as `expected_position`.
+    Each action takes an `actor`, which is the operator's name, and a `reason`. Both are logged in an `operator_action`
+    event and stored with the change.
+
+    A job or effect may change while an operator looks at it. Its `position` field then changes too, like a version
+    number. Pass the value that the operator saw as `expected_position` to reject the action in that case.
 
     Raises:
         JobNotFoundError: A method was given an unknown job.
-        JobConflictError: A job is not at `expected_position`.
+        JobConflictError: A job has changed since `expected_position`.
         ValueError: A filter is invalid, or `actor` or `reason` is empty.
     """
 
@@ -96,17 +98,18 @@ class Admin:
         return overview.status(self._ctx.store, self._ctx.now(), _find_zone)
 
     def failures(self) -> list[FailureGroup]:
-        """Group the parked and retrying jobs by cause. Parked jobs come first, and then larger groups.
+        """Return the parked and retrying jobs, grouped by their error, to show what is going wrong.
 
-        Only the oldest 10,000 such jobs are counted. The filter `group` selects all.
+        Groups of parked jobs come first, and larger groups come before smaller ones. Only the oldest 10,000 jobs are
+        counted. To list every job of a group, even beyond that number, call `jobs(group=group.id)`.
         """
         return failures.failure_groups(self._ctx.store)
 
     def jobs(self, *, after: str | None = None, limit: int = 50, **filters: Unpack[JobFilter]) -> JobPage:
-        """List the jobs that match a `JobFilter`, most recently submitted first.
+        """Return one page of the jobs that match the filters, such as `status="parked"`. `JobFilter` lists them.
 
-        Children are listed in the order of their submission, and a search by `prefix` in the order of the IDs, unless
-        many of those belong to expired jobs.
+        The newest job comes first, with two exceptions. A search by `parent` is in the order of submission. A search by
+        `prefix` is in the order of the IDs, unless retention has deleted many of the matching jobs.
 
         To get the next page, pass the previous page's `next` as `after`. If you combine filters that few jobs match, a
         page may be short or empty although `next` is set.
@@ -115,27 +118,31 @@ class Admin:
         return search.job_page(store, search.select(store, filters), after, limit, self._ctx.now())
 
     def label_names(self) -> list[str]:
-        """Return the names of the labels in a random sample of 256 jobs that have any."""
+        """Return the label names that are in use, for example to suggest search filters.
+
+        They come from a random sample of 256 jobs that have labels, so a rare name may be missing.
+        """
         return search.label_names(self._ctx.store)
 
     def job(self, handler: str, id: str | UUID) -> JobDetail:
-        """Return a job with its operation, effects and timeline."""
+        """Return the details of one job: its state, its submitted value, its effects and its history."""
         return monitoring.job_detail(self._ctx.store, _finder(handler, id, None)(self._ctx.store))
 
     def timeline(self, op_id: str | UUID) -> list[LogEntry]:
-        """Return the log records of the operations with this ID, and of their effects.
+        """Return the history of the operation that was appended as `op_id`, and of its effects, as log records.
 
-        An effect is included if `Journal.recover` linked it to the operation, or if its key comes from
-        `Committed.effect_key`. This method is for journals without an `App`. It reads all streams and effects.
+        This is for journals without an `App`; for a job, use `job`. An effect is included if `Journal.recover` ran it
+        for the operation, or if its key comes from `Committed.effect_key`. The call reads all streams and effects.
         """
         return monitoring.timeline(self._ctx.store, check_id(op_id))
 
     def attention(
         self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
     ) -> list[EffectDetail]:
-        """List the effects that need an operator, in key order.
+        """List the effects that need an operator, sorted by key. Use `resolve` to record what happened to each.
 
-        These effects are uncertain, or stalled: unfinished, with no worker to continue them. See `Status`.
+        Such an effect is either uncertain or stalled. A stalled effect was interrupted or has failed, and no worker
+        will continue it.
 
         Args:
             name: The name of an `App` effect.
@@ -146,7 +153,10 @@ class Admin:
         return monitoring.attention(self._ctx.store, prefix=prefix, name=name, after=after, limit=limit)
 
     def effect(self, key: Key) -> EffectDetail | None:
-        """Return an effect in any phase, or `None` if the key is new. Raise `EffectPrunedError` if it was pruned."""
+        """Return the details of the effect with this key, or `None` if the key is unused.
+
+        Raises `EffectPrunedError` if the effect's record was deleted, for example by retention.
+        """
         return monitoring.effect(self._ctx.store, key)
 
     def tracebacks(self, key: Key) -> list[Traceback]:
@@ -154,13 +164,14 @@ class Admin:
         return monitoring.effect_tracebacks(self._ctx.store, key)
 
     def duplicates(self) -> list[Duplicate]:
-        """List the known duplicates that no operator has acknowledged, oldest first."""
+        """List the effects that are known to have happened twice, oldest first, until you `acknowledge` them."""
         return monitoring.duplicates(self._ctx.store)
 
     def activity(self, period: float | timedelta = 3600, *, points: int = 60) -> list[Activity]:
-        """Return job counts for equal intervals of the last `period` seconds, oldest first.
+        """Return how many jobs were submitted and finished over time, for a chart.
 
-        To bound the cost, the period is shortened to the last 1,000 finished jobs and the last 1,000 operations of each
+        The last `period` seconds are divided into `points` equal intervals, which are returned oldest first. On a busy
+        journal the period is shortened, so that it covers at most 1,000 finished jobs and 1,000 submissions to each
         stream. An erased job no longer counts as completed or cancelled.
         """
         span = nanoseconds(to_seconds(period, "period", allow_zero=False))
@@ -199,7 +210,10 @@ class Admin:
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
     def preview(self, action: Literal["retry", "cancel"], **filters: Unpack[JobFilter]) -> Preview:
-        """Count the jobs that match a `JobFilter` and can be retried or cancelled. Pass the result to `apply`."""
+        """Show which jobs a bulk retry or cancellation would change. Pass the result to `apply` to carry it out.
+
+        The filters are those of `JobFilter`.
+        """
         return bulk.preview(self._ctx.store, action, filters, self._ctx.now())
 
     def apply(
@@ -211,7 +225,7 @@ class Admin:
         accept_changes: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> Applied:
-        """Retry or cancel the jobs of a preview. A job that has changed since, or is new, is left alone.
+        """Retry or cancel the jobs that `preview` selected, except those that have changed since.
 
         The jobs are changed in batches. If the call is interrupted, repeat it with the same preview. `progress` is
         called with the number of jobs done so far, and `accept_changes` is as for `retry`.
@@ -226,9 +240,10 @@ class Admin:
         return self._act(f"{preview.action}_all", steps, actor, reason, filters=names)
 
     def run_schedule(self, name: str, *, actor: str, reason: str, expected_position: int | None = None) -> str | None:
-        """Add a job to a schedule, with the current time as its tick, and return the job's ID.
+        """Run a schedule's handler now, in addition to its regular times, and return the new job's ID.
 
-        The regular ticks do not move, and `overlap=False` does not hold the job back. The reason is only logged.
+        The handler receives the current time. The job runs even if the schedule has `overlap=False` and an earlier job
+        is unfinished. The reason is only logged.
 
         Returns:
             `None` if the schedule has a job after `expected_position`, or was already run by hand in this second.
@@ -240,10 +255,10 @@ class Admin:
         return self._act("run", steps, actor, reason, handler=name)
 
     def pause(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
-        """Stop the executions of a handler, or the attempts of an effect, from starting in any process.
+        """Stop a handler or an effect from starting in any process until `resume`, for example during an outage.
 
-        Those that are running finish, and submissions and lookups continue. The jobs of a paused handler keep their
-        status. A job that needs a paused effect waits with the reason `paused`.
+        Calls that are running finish. Jobs can still be submitted, and `reconcile` lookups continue. The jobs of a
+        paused handler keep their status. A job that needs a paused effect waits with the reason `paused`.
 
         Returns:
             `False` if it was already paused.
@@ -263,7 +278,11 @@ class Admin:
         reason: str,
         expected_position: int | None = None,
     ) -> bool:
-        """End a `pause`. Return `False` if there is none, or it is not the one at `expected_position`."""
+        """Let a paused handler or effect run again. Return `False` if it is not paused.
+
+        To end only the pause that you saw, pass its `Pause.position` as `expected_position`. A later pause then stays,
+        and the result is `False`.
+        """
         steps = pauses.set_paused(
             self._ctx, kind, name, is_paused=False, actor=actor, note=reason, position=expected_position
         )
@@ -281,9 +300,10 @@ class Admin:
         event_id: str | UUID | None = None,
         expected_position: int | None = None,
     ) -> bool:
-        """Deliver a value to a job's `wait_for`, like `Job.deliver`, whose `id` is `event_id` here.
+        """Send a value to a job's `App.wait_for(name)`, like `Job.deliver`.
 
-        Return `False` if a different value was delivered first, the wait has expired or the job has finished.
+        `id` identifies the job, and `event_id` identifies the value. Return `False` if the value is ignored, because a
+        different value came first, the wait has timed out or the job has finished.
         """
         event = messages.new_event(self._ctx, name, value, event_id, actor=actor, note=reason)
         steps = messages.deliver(self._ctx, _finder(handler, id, expected_position), event)
@@ -299,24 +319,27 @@ class Admin:
         resend: bool = False,
         expected_position: int | None = None,
     ) -> None:
-        """Record an operator's decision about an effect, like `Journal.resolve`.
+        """Record whether an uncertain effect happened, after you have checked with the provider.
 
-        The reason is stored as `<reason> (by <actor>)`. **If you record `NotPerformed` for an effect that did happen, or
-        whose request is still on its way, it happens twice.**
+        Pass `Accepted(result)` if it happened, `NotPerformed(why)` if it did not, or `Uncertain()` if you cannot find
+        out. **If you record `NotPerformed` for an effect that did happen, or whose request is still on its way, it
+        happens twice.**
 
-        If the outcome is `NotPerformed` and a job is blocked on the effect, that job runs the effect again under its
-        retry policy. If there is no such job, `resend=True` makes a worker attempt the effect exactly once more, from
-        its stored arguments.
+        After `NotPerformed`, a job that is stopped at the effect runs it again under its retry policy.
 
-        You also need `resend=True` if the job made another call after it saw the old outcome, for example in `finally`.
-        Such a job sees the old outcome each time its handler runs again.
+        Pass `resend=True` if the job has finished or moved past this effect, because it will not run it again itself. A
+        call in a `finally` block counts as moving past it. Do the same for an effect that was called outside a job. A
+        worker then makes one more attempt, with the stored arguments. A job that has moved on still sees the old
+        outcome in its replays.
+
+        The reason is stored as `<reason> (by <actor>)`.
 
         Raises:
-            EffectConflictError: The effect is unknown, accepted or not at `expected_position`; or `resend` needs
-                arguments that were excluded, erased or never stored; or the outcome is `NotPerformed`, but an attempt
-                returned a result that could not be stored or that arrived late.
-            EffectInFlightError: The outcome is `NotPerformed`, and the effect's attempt has not ended.
-            ValueError: `resend` is combined with another outcome.
+            EffectConflictError: The effect is unknown, is already recorded as having happened, or has changed since
+                `expected_position`. Also raised for `resend` if the arguments were excluded, erased or never stored.
+                Also raised for `NotPerformed` if an attempt is known to have succeeded.
+            EffectInFlightError: The outcome is `NotPerformed`, but the effect may still be running.
+            ValueError: `resend` is combined with an outcome other than `NotPerformed`.
         """
         check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
@@ -331,7 +354,10 @@ class Admin:
         resend: bool = False,
         expected_position: int | None = None,
     ) -> None:
-        """Raise the error that `resolve` would raise now, and change nothing. It works on a read-only journal."""
+        """Test whether `resolve` would be allowed, and raise its error if not.
+
+        Nothing is changed, so this works on a read-only journal.
+        """
         check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
         self.journal._run(resolution.check_resolve(self._ctx, key, outcome, position, resend=resend))
@@ -343,18 +369,20 @@ class Admin:
         return record.position if record else 0
 
     def acknowledge(self, key: Key, *, actor: str, reason: str, expected_position: int | None = None) -> bool:
-        """Record that you have dealt with an effect's known duplicates, for example by a refund.
+        """Record that you have dealt with an effect that happened twice, for example by a refund.
 
-        With `expected_position`, only that `Duplicate` is acknowledged. Return `False` if there was none.
+        The effect then leaves the list of `duplicates`. To acknowledge only one entry, pass its `Duplicate.position` as
+        `expected_position`. Return `False` if there was nothing to acknowledge.
         """
         steps = late_successes.acknowledge(encode_key(key), expected_position, f"{reason} (by {actor})")
         return self._act("acknowledge", steps, actor, reason, key=key)
 
     def confirm_restored(self, *, actor: str, reason: str, expected_id: str | None = None) -> bool:
-        """Let effects run again after a restore, like `Journal.confirm_restored`. Read `Status.restore` first.
+        """Let effects run again after the journal was restored from a backup.
 
-        **An effect without a lookup that happened after the backup then happens twice.** The actor and the reason are
-        only logged.
+        A restored journal does not know what happened after the backup, so it runs no new effect until this call. **An
+        effect that happened after the backup and has no `reconcile` lookup then happens twice.** `Status.restore` names
+        such effects, so read it first. The actor and the reason are only logged.
 
         Returns:
             `False` if there is no unconfirmed restore, or it is not the one with `expected_id`.
@@ -364,7 +392,7 @@ class Admin:
     def retire(self, handler: str, *, actor: str, reason: str) -> int:
         """Cancel the jobs of a handler that was removed from the code, and return how many were cancelled.
 
-        This also deletes the handler's cursor. Its jobs are no longer listed, but `App(retention=...)` still deletes
+        The journal then forgets the handler. Its jobs are no longer listed, but `App(retention=...)` still deletes
         them. If the call is interrupted, repeat it.
 
         Raises:
@@ -375,34 +403,35 @@ class Admin:
     def erase(
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
     ) -> int:
-        """Atomically remove the content of a job's operation, and of every job for that operation.
+        """Remove a finished job's data, such as personal data, and return the number of records changed.
 
-        Return the number of records changed.
+        This atomically removes the submitted value, arguments, results, delivered values, error text and earlier
+        reasons. If other handlers got a job for the same submission, those jobs are erased too. IDs, keys and statuses
+        remain, so nothing runs again.
 
-        Content is the payload, arguments, results, proofs, event values, error text and earlier reasons. IDs, keys and
-        phases remain, so nothing runs again. The old bytes stay on disk until `Journal.vacuum`. The call scans all
-        effects in the journal.
+        The old bytes stay on disk until `Journal.vacuum`. The call scans all effects in the journal.
 
         Raises:
-            JobConflictError: An unfinished job needs the content, or the stream has a reducer.
+            JobConflictError: An unfinished job needs the data, or a `Reducer` computes a state from the job's stream.
             EffectConflictError: One of the effects is unfinished.
-            InvalidCompactionError: A saved cursor has not reached the operation.
+            InvalidCompactionError: A reader that uses `Journal.save_cursor` has not read the submitted value yet.
         """
         steps = erasure.erase_job(self._ctx, _finder(handler, id, expected_position, retired=True), actor, reason)
         return self._act("erase", steps, actor, reason, handler=handler, op_id=str(id))
 
     def erase_stream(self, stream: str, *, actor: str, reason: str) -> int:
-        """Remove the content of all operations in a stream and of their jobs, like `erase`.
+        """Act like `erase` for everything that was submitted or appended to a stream.
 
-        This includes operations from before a `reset`, and deletes the saved snapshot of the stream's state. If the
-        call is interrupted, repeat it.
+        A handler's stream has the handler's name by default. Operations from before a `Journal.reset` are included. If
+        the call is interrupted, repeat it.
 
-        If the stream has a reducer, `load` and `append` then raise `CorruptRecordError` until the stream is reset.
+        If a `Reducer` computes the stream's state, the saved state is deleted too. `load` and `append` then raise
+        `CorruptRecordError` until the stream is reset.
         """
         return self._act("erase", erasure.erase_stream(self._ctx, stream, actor, reason), actor, reason, stream=stream)
 
     def erase_effect(self, key: Key, *, actor: str, reason: str) -> int:
-        """Remove the content of one effect or step, such as an effect called outside a job. See `erase`."""
+        """Act like `erase` for the arguments, result and errors of one effect or step, such as one outside a job."""
         return self._act("erase", erasure.erase_effect(self._ctx, key), actor, reason, key=key)
 
     def _act(self, action: str, steps: Steps[T], actor: str, reason: str, **fields: Any) -> T:

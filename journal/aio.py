@@ -136,9 +136,8 @@ class AsyncJournal(JournalBase):
     async def close(self) -> None:
         """Wait up to `wait_timeout` for running effects, then close the journal.
 
-        After that time, a coroutine `run` is cancelled and its effect is left without an outcome. A plain `run` cannot
-        be stopped. Its result is not recorded, and other users of the journal see the effect as running until `run`
-        ends.
+        An async effect that is still running then is cancelled, and is left without an outcome. A plain function cannot
+        be stopped. Its result is not recorded, and other users of the journal see the effect as running until it ends.
 
         Raises:
             RuntimeError: It was called inside an effect.
@@ -159,7 +158,7 @@ class AsyncJournal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
-        """Commit one operation to a stream.
+        """Store an operation (an event) at the end of a stream (a named list of operations).
 
         See `Journal.append`. If the call is cancelled while it waits for its turn to write, nothing is written.
         """
@@ -185,7 +184,7 @@ class AsyncJournal(JournalBase):
     async def enqueue(
         self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = ""
     ) -> None:
-        """Store an operation in the application's PostgreSQL transaction, to be appended later.
+        """Append an operation only if your own PostgreSQL transaction commits.
 
         See `Journal.enqueue`. `connection` is an asyncio connection or session of psycopg or SQLAlchemy.
         """
@@ -193,31 +192,43 @@ class AsyncJournal(JournalBase):
         await self._handle.enqueue_async(connection, [entry])
 
     async def drain(self) -> int:
-        """Append the enqueued operations, and return how many were new. See `Journal.drain`."""
+        """Append the operations that `enqueue` stored in your own transactions, and return how many were new.
+
+        See `Journal.drain`.
+        """
         self._handle.check_writable()
         return await self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     async def outbox(self) -> list[values.OutboxEntry]:
-        """Return the enqueued operations that are waiting or were refused. See `Journal.outbox`."""
+        """List the operations from `enqueue` that are not in the journal yet, because they wait or were rejected.
+
+        See `Journal.outbox`.
+        """
         return await self._read(outbox.list_entries, is_long=True)
 
     async def retry_refused(self, entry_id: int) -> bool:
-        """Let the next `drain` try a refused outbox entry again. See `Journal.retry_refused`."""
+        """Give an operation from `enqueue` that the journal rejected another try, after you have fixed the cause.
+
+        `outbox` lists such operations with their IDs. See `Journal.retry_refused`.
+        """
         return await self._run(outbox.resolve_refused(entry_id, retry=True))
 
     async def discard_refused(self, entry_id: int) -> bool:
-        """Delete an outbox entry that `drain` refused. See `Journal.discard_refused`."""
+        """Delete an operation from `enqueue` that the journal rejected, if you do not want to retry it.
+
+        `outbox` lists such operations with their IDs. See `Journal.discard_refused`.
+        """
         return await self._run(outbox.resolve_refused(entry_id, retry=False))
 
     def read(
         self, stream: str | None = None, *, after: int = 0, limit: int | None = None
     ) -> AsyncIterator[values.Committed]:
-        """Yield the operations after a position, in log order. See `Journal.read`."""
+        """Yield the stored operations of one stream or of all, oldest first. See `Journal.read`."""
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> AsyncIterator[values.Committed]:
-        """Yield the operations after a position, then wait for more until the journal is closed.
+        """Yield the stored operations, and then each new one as it is appended, until the journal is closed.
 
         See `Journal.follow`. Cancelling a wait for the next operation ends the iteration.
         """
@@ -226,28 +237,31 @@ class AsyncJournal(JournalBase):
         return self._follow(stream, after, check)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[values.LogEntry]:
-        """Yield the log records of any kind after a position. See `Journal.log`."""
+        """Yield the journal's raw records, oldest first, for debugging or export. See `Journal.log`."""
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     async def load(self, stream: str) -> values.Loaded[Any]:
-        """Return a copy of a stream's current state. See `Journal.load`."""
+        """Return a stream's current state, such as a balance, computed from its operations. See `Journal.load`."""
         return await self._run(snapshots.load(self._handle.hooks, stream))
 
     async def streams(self) -> list[str]:
-        """Return the sorted names of all streams. See `Journal.streams`."""
+        """Return the sorted names of all streams (named lists of operations). See `Journal.streams`."""
         return await self._read(log_reading.streams)
 
     async def sequence(self, stream: str) -> int:
-        """Return the sequence number of a stream's last operation. See `Journal.sequence`."""
+        """Return the number of a stream's last operation, counting from 1. See `Journal.sequence`."""
         return await self._read(log_reading.sequence, stream)
 
     async def head(self) -> values.Cursor:
-        """Return the last position of the log. See `Journal.head`."""
+        """Return the number (position) of the journal's newest record. See `Journal.head`."""
         return await self._read(log_reading.head)
 
     async def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:  # noqa: ASYNC109 - part of the API
-        """Wait for a commit after position `after`, and return the log's last position. See `Journal.wait`."""
+        """Wait until the journal has a record with a number above `after`, and return the newest record's number.
+
+        See `Journal.wait`.
+        """
         return await self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
     @overload
@@ -378,7 +392,7 @@ class AsyncJournal(JournalBase):
         returns: Any = None,
         idempotency_window: Duration | None = None,
     ) -> Any:
-        """Run an effect whose recipient deduplicates by key, and return its result.
+        """Run an effect whose provider deduplicates by key, and return its result.
 
         See `Journal.run_effect`. Cancelling the caller does not cancel `run`.
         """
@@ -408,7 +422,7 @@ class AsyncJournal(JournalBase):
     @overload
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None: ...
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None:
-        """Return a step's recorded result as `Found(result)`, or `None`. See `Journal.step_result`."""
+        """Return the result that `step` recorded for a key as `Found(result)`, or `None`. See `Journal.step_result`."""
         return await self._run(steps.step_result(self._ctx, key, returns))
 
     async def record(self, key: Key) -> values.EffectRecord | None:
@@ -437,7 +451,7 @@ class AsyncJournal(JournalBase):
         expected_position: int,
         reason: str,
     ) -> None:
-        """Record an operator's decision about an effect. See `Journal.resolve`."""
+        """Record whether an uncertain or interrupted effect happened. See `Journal.resolve`."""
         await self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
 
     async def clear_effect(self, key: Key, *, reason: str) -> None:
@@ -447,7 +461,10 @@ class AsyncJournal(JournalBase):
     async def prune_effects(
         self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None
     ) -> int:
-        """Remove old accepted effects and step results, and return their number. See `Journal.prune_effects`."""
+        """Delete the records of old successful effects and steps to save space, and return their number.
+
+        They do not run again. See `Journal.prune_effects`.
+        """
         return await self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
     async def recover(
@@ -463,7 +480,7 @@ class AsyncJournal(JournalBase):
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
-        """Complete the effects of the operations after a cursor, and return the next cursor.
+        """Run the outstanding effects of the operations after a cursor, and return the cursor for the next call.
 
         See `Journal.recover`. If the call is cancelled, running effects finish and no more start.
         """
@@ -484,7 +501,7 @@ class AsyncJournal(JournalBase):
         )
 
     async def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
-        """Save a reader's position in the log under a name. See `Journal.save_cursor`."""
+        """Save a cursor under a name, so that a reader can continue after a restart. See `Journal.save_cursor`."""
         await self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     async def cursor(self, name: str) -> values.Cursor:
@@ -492,11 +509,11 @@ class AsyncJournal(JournalBase):
         return await self._read(cursors.read_cursor, name)
 
     async def cursors(self) -> list[values.SavedCursor]:
-        """Return all saved cursors, sorted by name. See `Journal.cursors`."""
+        """Return all cursors that `save_cursor` has stored, sorted by name. See `Journal.cursors`."""
         return await self._read(cursors.read_cursors)
 
     async def delete_cursor(self, name: str) -> None:
-        """Delete a saved cursor, so that it no longer blocks `compact`. See `Journal.delete_cursor`."""
+        """Delete a cursor that `save_cursor` stored, once its reader is gone. See `Journal.delete_cursor`."""
         await self._run(cursors.delete_cursor(name))
 
     async def compact(
@@ -508,16 +525,20 @@ class AsyncJournal(JournalBase):
         past_effects: Collection[Key] = (),
         past_state: bool = False,
     ) -> values.Cursor:
-        """Drop the content of a stream's operations through a position.
+        """Delete a stream's old operations to save space, up to the one whose `position` is `through`.
 
-        See `Journal.compact`. If the call is cancelled, use `floor` to check whether the compaction took effect.
+        See `Journal.compact`. A cancelled call may still have deleted them. To find out, call `floor`, which returns
+        how far the stream is deleted.
         """
         return await self._run(
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
     async def floor(self, stream: str | None = None) -> values.Cursor:
-        """Return the position through which a stream is compacted. See `Journal.floor`."""
+        """Return the earliest cursor from which a stream can still be read, after `compact` has deleted old operations.
+
+        See `Journal.floor`.
+        """
         return await self._read(log_reading.floor, stream)
 
     async def reset(self, stream: str) -> int:
@@ -525,7 +546,7 @@ class AsyncJournal(JournalBase):
         return await self._run(compaction.reset(self._ctx, stream))
 
     async def epoch(self, stream: str) -> int:
-        """Return a stream's epoch, which is 1 plus the number of resets. See `Journal.epoch`."""
+        """Return a stream's generation number: 1 plus the times that `reset` has emptied it. See `Journal.epoch`."""
         return await self._read(log_reading.epoch, stream)
 
     async def stats(self) -> values.Stats:
@@ -537,7 +558,7 @@ class AsyncJournal(JournalBase):
         return self._iterate([finding] for finding in Journal(self._handle).verify(deep=deep))
 
     async def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
-        """Write a consistent copy of the journal to a directory, and return its last position.
+        """Write a consistent copy of the journal to a directory, and return the number of its last record.
 
         See `Journal.backup`. Cancelling the caller does not stop the backup.
         """
@@ -551,7 +572,10 @@ class AsyncJournal(JournalBase):
         return await self._in_thread(self._sync.vacuum)
 
     async def rebuild(self) -> None:
-        """Recreate the indexes from the log. See `Journal.rebuild`. Cancelling the caller does not stop the rebuild."""
+        """Repair corrupt indexes by recreating them from the records.
+
+        See `Journal.rebuild`. Cancelling the caller does not stop the rebuild.
+        """
         await self._in_thread(self._sync.rebuild)
 
     async def restored(self) -> values.Restored | None:
@@ -559,7 +583,10 @@ class AsyncJournal(JournalBase):
         return await self._run(resolution.restored())
 
     async def confirm_restored(self) -> None:
-        """Confirm that a restored journal lacks no effect that happened. See `Journal.confirm_restored`."""
+        """Let effects run again after the journal was restored from a backup.
+
+        Effects that happened after the backup could be repeated, so read `Journal.confirm_restored` first.
+        """
         await self._run(resolution.confirm_restored(self._ctx))
 
     def _run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:

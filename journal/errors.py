@@ -32,7 +32,7 @@ StoredKey = str | tuple[str | int, ...]
 
 
 class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
-    """Raised by `run` or `reconcile` to report that an effect certainly did not happen.
+    """Raise this from an effect or its `reconcile` lookup to report that the effect certainly did not happen.
 
     The effect may then run again, so raise it only with evidence, such as a refused connection. A timeout is not
     evidence. An operator can also pass an instance to `Journal.resolve`. `why` is the first argument as a string.
@@ -44,10 +44,12 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
 
 
 class RetryAfter(NotPerformed):
-    """Raised by an `App`'s effect, step or lookup if the recipient has refused a request and asks for a pause.
+    """Raise this from an effect, step or lookup if the provider refuses a request for now, as with HTTP status 429.
 
-    The call uses no attempt, and is tried again after `delay`. Until then, no process starts a call that shares one of
-    the function's limits, or any call of the function if it has no limits. From a lookup, it proves nothing.
+    The call is tried again after `delay`, and does not count as an attempt. Until then, all processes hold back the
+    calls that share a limit with the function. If the function has no limit, they hold back only its own calls.
+
+    From an effect, it declares that nothing happened. From a `reconcile` lookup, it only postpones the lookup.
 
     Args:
         delay: Seconds or a `timedelta`. It is kept between a second and a day.
@@ -84,9 +86,9 @@ class _OperationError(JournalError):
 
 
 class IdentityConflictError(_OperationError):
-    """Raised when an `op_id` is reused in its stream with a different payload or actor.
+    """Raised when `submit` or `append` reuses an ID with a different value or actor.
 
-    `position` is the position of the first operation, or 0 if both are in the same `append_all` call.
+    `position` is the number of the record that first used the ID. It is 0 if both uses are in the same call.
     """
 
     def __init__(self, stream: str, op_id: str, position: int) -> None:
@@ -102,7 +104,10 @@ class IdentityConflictError(_OperationError):
 
 
 class SequenceConflictError(JournalError):
-    """Raised when a stream's last sequence differs from the `expected` argument of an append."""
+    """Raised by `append(..., expected=n)` if the stream's last operation is not number `n`.
+
+    Usually another writer has appended first. Read the stream again and retry.
+    """
 
     def __init__(self, stream: str, sequence: int, expected: int) -> None:
         super().__init__(stream, sequence, expected)
@@ -117,10 +122,14 @@ class SequenceConflictError(JournalError):
 
 
 class InvalidOperationError(_OperationError):
-    """Raised when an operation cannot be stored, decoded or applied, or when `validate` rejects it.
+    """Raised when a submitted or appended value is invalid, or a stored one can no longer be read.
 
-    `position` is set if the operation is already committed. In that case, `was_read` is true if the operation was
-    decoded but the reducer failed to apply it. `op_id` is empty if the reducer's initial state is invalid.
+    For example, the value does not fit its type, or the `validate` or `Reducer` that you gave to `journal.open` raised.
+
+    Attributes:
+        position: The number of the value's record if it is already stored, and otherwise `None`.
+        was_read: True if a stored value was decoded, but the reducer failed to apply it.
+        op_id: The value's ID. It is empty if the reducer's initial state is invalid.
     """
 
     def __init__(
@@ -146,9 +155,11 @@ class InvalidOperationError(_OperationError):
 
 
 class OperationRefusedError(_OperationError):
-    """Raised when `authorize` rejects an operation, or its `replica` belongs to another actor.
+    """Raised when the journal does not allow an operation to be stored. `reason` gives the cause.
 
-    It is also raised if a job's operation was refused in the outbox.
+    - The `authorize` callback of `journal.open` rejected it.
+    - The `replica` name that was passed to `append` belongs to another actor.
+    - A job was submitted with `connection=`, and was rejected after that transaction committed.
     """
 
     def __init__(self, stream: str, op_id: str, actor: str, reason: str) -> None:
@@ -164,7 +175,7 @@ class OperationRefusedError(_OperationError):
 
 
 class InvalidCursorError(JournalError):
-    """Raised when a cursor is negative or beyond the last position of the log."""
+    """Raised when a cursor, the number of the record after which to read, is negative or beyond the last record."""
 
     def __init__(self, cursor: int, head: int) -> None:
         super().__init__(cursor, head)
@@ -176,9 +187,9 @@ class InvalidCursorError(JournalError):
 
 
 class CompactedCursorError(JournalError):
-    """Raised when compaction has dropped operations after the cursor.
+    """Raised when a read would start at old operations that `Journal.compact` has deleted.
 
-    `floor` is the position through which operations were dropped. `stream` is `None` for a read of all streams.
+    `floor` is the earliest cursor from which you can still read. `stream` is `None` for a read of all streams.
     """
 
     def __init__(self, cursor: int, floor: int, stream: str | None = None) -> None:
@@ -200,9 +211,10 @@ class CompactedCursorError(JournalError):
 
 
 class InvalidCompactionError(JournalError):
-    """Raised when `compact` or `reset` would drop an operation that is still needed.
+    """Raised when `Journal.compact` or `Journal.reset` would delete an operation that is still needed.
 
-    `cursor` names the saved cursor that needs the operation, or `key` identifies the effect that needs it.
+    If a reader has yet to read it, `cursor` is the name of that reader's saved cursor. If an effect needs it, `key` is
+    the effect's key.
     """
 
     def __init__(self, stream: str, reason: str, cursor: str | None = None, key: Key | None = None) -> None:
@@ -261,7 +273,8 @@ class EffectUnresolvedError(_EffectError):
         record: The effect's `EffectRecord`, if it has one.
         error: The exception from this call as `Type: text`. The record's error may be from an earlier call.
         advice: Text that replaces the standard message for `reason`.
-        retry_at: When the grace period ends, in nanoseconds since the epoch, if known.
+        retry_at: When a lookup that finds nothing can be trusted (see `grace`), in nanoseconds since the Unix epoch, if
+            known.
     """
 
     def __init__(
@@ -293,17 +306,21 @@ class EffectUnresolvedError(_EffectError):
 
 
 class EffectFailedError(_EffectError):
-    """Raised when an effect was not performed, or when a failed idempotent effect is not retried.
+    """Raised when an effect or step has failed.
 
-    `has_happened` is true if `run` succeeded after the effect had been recorded as failed. Resolve such an effect as
-    accepted, because the next call would repeat it.
+    In a job: the effect or step failed for good, for example with a `permanent` exception. The handler can catch this
+    error and do something else. Every replay raises the same error, so it has no `__cause__`. If you need the details
+    of a failure, catch the original exception inside the effect and return a value.
 
-    In a job, it reports an effect or step that has failed for good, and `is_final` is true. It is the same in every
-    execution, so it has no `record` and no `__cause__`. To act on the details of a failure, catch the exception inside
-    the effect and return a value.
+    Outside a job: the effect did not happen, or the function raised a `permanent` exception. It can also mean that an
+    idempotent effect failed earlier and was not retried.
 
     Attributes:
         reason: The exception that the function raised, as `Type: text`.
+        is_final: Always true in a job.
+        record: The effect's `EffectRecord`, if it has one. It is `None` in a job.
+        has_happened: True in the rare case that the call succeeded after the effect had been recorded as failed.
+            Resolve such an effect as `Accepted`, or the next call repeats it.
     """
 
     def __init__(
@@ -340,10 +357,10 @@ def _is_idempotent(record: object) -> bool:
 
 
 class EffectConflictError(_EffectError):
-    """Raised when a call conflicts with an effect's record.
+    """Raised when a call does not match what the journal has recorded for the effect's key.
 
-    For example, a key is reused with different arguments, or with both `effect` and `run_effect`. `resolve` raises it
-    if the effect is already accepted or has changed since `expected_position`.
+    Usually the key was reused with different arguments, or with both `Journal.effect` and `Journal.run_effect`.
+    `resolve` also raises it if the effect is already recorded as having happened, or has changed since you read it.
     """
 
     def __init__(self, key: Key, reason: str, record: Any = None) -> None:
@@ -356,7 +373,10 @@ class EffectConflictError(_EffectError):
 
 
 class EffectPrunedError(_EffectError):
-    """Raised when `prune_effects`, erasure or retention has removed a key's result. The function does not run again."""
+    """Raised when an effect or step has already run, but its result has been deleted. It does not run again.
+
+    Results are deleted by the app's `retention`, by `Admin.erase` and by `Journal.prune_effects`.
+    """
 
     def __init__(self, key: Key, position: int) -> None:
         super().__init__(key, position)
@@ -372,7 +392,8 @@ class EffectPrunedError(_EffectError):
 class EffectInFlightError(_EffectError):
     """Raised when the effect is still running in this or another process. `host` is set only on PostgreSQL.
 
-    `silent_owner` is set if that process sends no heartbeats, but may still run. It is an ID for `journal owners`.
+    If that process has stopped responding but may still be running, `silent_owner` is its ID. Once you are sure that it
+    has ended, pass the ID to `journal owners retire`.
     """
 
     def __init__(
@@ -398,7 +419,10 @@ class EffectInFlightError(_EffectError):
 
 
 class EffectUncertainError(_EffectError):
-    """Raised by an `App` effect whose outcome is uncertain. `record` is its `EffectRecord`."""
+    """Raised by an `App` effect that may or may not have happened, and so is not repeated.
+
+    Check with the provider, and record the answer with `journal resolve`. `record` is the effect's `EffectRecord`.
+    """
 
     def __init__(self, key: Key, record: Any = None) -> None:
         super().__init__(key, record)
@@ -410,7 +434,10 @@ class EffectUncertainError(_EffectError):
 
 
 class LimitExceededError(JournalError):
-    """Raised by a call outside a job that a limit, a `RetryAfter` or a pause has delayed for `wait_timeout`.
+    """Raised when an effect or step that was called outside a job could not start within `wait_timeout`.
+
+    It was held back by a full limit, by a `RetryAfter` or by an operator's pause. In a job, the call would keep
+    waiting.
 
     Attributes:
         name: The name of the limit. For a function without limits and for a pause, it is that of the function.
@@ -465,7 +492,10 @@ class JobNotFoundError(_JobError):
 
 
 class JobConflictError(_JobError):
-    """Raised when a job has changed since `expected_position`, or its state does not allow the request."""
+    """Raised when the job's state does not allow a request, such as erasing an unfinished job.
+
+    `Admin` also raises it if you pass `expected_position` and the job has changed since you read it.
+    """
 
     def __str__(self) -> str:
         return f"job {self.id!r} of handler {self.handler!r}: {self.reason}"
@@ -489,7 +519,8 @@ class JobCancelledError(_JobError):
 class CorruptRecordError(JournalError):
     """Raised when a stored record is corrupt. A corrupt record never counts as an effect that did not run.
 
-    Also raised when the state of a compacted stream cannot be rebuilt. `advice` then gives the next step.
+    It is also raised if a stream's state cannot be computed because its old operations were deleted. `advice` then
+    gives the next step.
     """
 
     def __init__(

@@ -66,6 +66,9 @@ def open(  # noqa: A001 - used as journal.open
 ) -> Journal:
     """Open a journal, creating it if its directory or PostgreSQL schema is missing or empty.
 
+    A journal stores events, called operations, in named lists, called streams. It also records effects. For durable
+    jobs, use `App`, which opens its own journal.
+
     Here and in the methods of `Journal`, a duration is a number of seconds or a `timedelta`.
 
     Args:
@@ -122,6 +125,9 @@ def open(  # noqa: A001 - used as journal.open
 class Journal(JournalBase):
     """An open journal, created by `journal.open`. Threads may share it; a forked child must open its own.
 
+    It stores events, called operations, in named lists, called streams. The operations of all streams and the records
+    of effects form one log. A record's number in that log is its position.
+
     A write is durable when its method returns. Any write can raise `JournalFullError`, `JournalBusyError`,
     `CommitFailedError` or `JournalReadonlyError`. A write that raises one of these errors has changed nothing. On
     PostgreSQL, any call can raise `JournalUnavailableError`.
@@ -154,11 +160,11 @@ class Journal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
-        """Commit one operation, and return it as decoded from its stored form.
+        """Store an operation (an event) at the end of a stream, and return it as a `Committed`.
 
-        If the stream already has this `op_id` with an equal operation and the same actor, nothing is written. The
-        result is then the first `Committed` with `repeated=True`, or `AlreadyCommitted` if `compact` has dropped the
-        original payload.
+        It is safe to repeat the call with the same `op_id`, operation and actor. Nothing is written then, and the
+        result is the first `Committed` with `repeated=True`. If `compact` has deleted the original, the result is
+        `AlreadyCommitted`.
 
         Args:
             stream: The stream's name, 1 to 255 bytes of UTF-8.
@@ -197,16 +203,15 @@ class Journal(JournalBase):
         )
 
     def enqueue(self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "") -> None:
-        """Put an operation into the outbox as part of the application's transaction. PostgreSQL only.
+        """Append an operation only if your own database transaction commits. PostgreSQL only.
 
-        The outbox is a table of operations that wait to be appended. If the transaction commits, a later `drain`
-        appends the operation. Only then do `validate`, `authorize`, the reducer and the check for a reused `op_id` run.
-
-        This method takes no journal lock and works with `readonly=True`. The arguments after `connection` have the same
-        meaning as in `append`.
+        The operation is written in that transaction to a table called the outbox. Later, `drain` or a worker moves it
+        into the journal. Only then is it checked by `validate`, `authorize` and the reducer, and for a reused `op_id`.
 
         `connection` is a psycopg connection, a SQLAlchemy `Connection` or `Session`, or a Django connection. It must be
-        connected to the journal's database.
+        connected to the journal's database. The other arguments are those of `append`.
+
+        This method takes no journal lock and works with `readonly=True`.
 
         Raises:
             TypeError: The journal is not on PostgreSQL, or `connection` has another type.
@@ -218,36 +223,51 @@ class Journal(JournalBase):
         self._handle.enqueue(connection, [entry])
 
     def drain(self) -> int:
-        """Append the operations that `enqueue` put in the outbox, and return how many were new.
+        """Append the operations that `enqueue` stored in your own transactions, and return how many were new.
 
-        Each entry is checked as in `append`, with the `validate`, `authorize` and reducer of this `Journal` object. A
-        refused entry stays in the outbox, with the reason. `recover`, `wait` and workers also drain the outbox.
+        Until then they wait in a table called the outbox. You rarely need this call, because `recover`, `wait` and
+        workers make it for you.
+
+        Each operation is checked as in `append`, with the `validate`, `authorize` and reducer of this `Journal` object.
+        A rejected one stays in the table, and `outbox` lists it with the reason.
         """
         self._handle.check_writable()
         return self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     def outbox(self) -> list[values.OutboxEntry]:
-        """Return the outbox entries (see `enqueue`) that wait to be appended or were refused, sorted by ID."""
+        """List the operations from `enqueue` or `submit(..., connection=...)` that are not in the journal yet.
+
+        Each is either waiting or was rejected, as its `reason` shows. They are sorted by ID.
+        """
         return self._read(outbox.list_entries)
 
     def retry_refused(self, entry_id: int) -> bool:
-        """Let the next `drain` try a refused outbox entry again. Return `False` if no refused entry has this ID."""
+        """Give a rejected operation from `enqueue` another try, after you have fixed the cause.
+
+        `enqueue` stores an operation in your own transaction, and the journal checks it only later. `outbox` lists
+        those that failed the check, with the `id` to pass here. Return `False` if no rejected operation has this ID.
+        """
         return self._run(outbox.resolve_refused(entry_id, retry=True))
 
     def discard_refused(self, entry_id: int) -> bool:
-        """Delete an outbox entry that `drain` refused. Return `False` if no refused entry has this ID."""
+        """Delete an operation from `enqueue` that the journal rejected, if you do not want to retry it.
+
+        `enqueue` stores an operation in your own transaction, and the journal checks it only later. `outbox` lists
+        those that failed the check, with the `id` to pass here. Return `False` if no rejected operation has this ID.
+        """
         return self._run(outbox.resolve_refused(entry_id, retry=False))
 
     def read(
         self, stream: str | None = None, *, after: int = 0, limit: int | None = None
     ) -> Iterator[values.Committed]:
-        """Yield up to `limit` operations after a position, in log order, from one stream or from all.
+        """Yield the stored operations of one stream or of all, oldest first, up to `limit`.
 
-        They are read a page at a time, so operations that are committed meanwhile may be included.
+        To continue an earlier read, pass the `position` of its last operation as `after`. Operations are read a page at
+        a time, so some that are appended meanwhile may be included.
 
         Raises:
             InvalidCursorError: `after` is outside the log. This is raised at once, before iteration starts.
-            CompactedCursorError: An operation after that position was compacted.
+            CompactedCursorError: `compact` has deleted an operation that the read would include.
             InvalidOperationError: The next operation does not decode as the `operation` type.
             CorruptRecordError: The next operation is corrupt.
         """
@@ -255,17 +275,21 @@ class Journal(JournalBase):
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> Iterator[values.Committed]:
-        """Yield the operations after a position like `read`, then wait for more from any process.
+        """Yield the stored operations like `read`, and then each new one as any process appends it.
 
-        The iteration ends when this journal is closed. New operations are found by polling, as in `wait`. The errors are
-        those of `read`. After an error, call `follow` again with the position of the last operation that you handled.
+        `after` is the `position` of the last operation that you handled, or 0 for all. The iteration ends when this
+        journal is closed. New operations are found by polling, as in `wait`. The errors are those of `read`; after one,
+        call `follow` again.
         """
         stream, after = log_reading.check_range(stream, after)
         self._read(log_reading.check_readable, stream, after)
         return self._follow(stream, after)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[values.LogEntry]:
-        """Yield up to `limit` records of any kind after a position, corrupt ones included. Values are plain JSON.
+        """Yield the journal's raw records, oldest first, for debugging or export.
+
+        Unlike `read`, this includes the records of effects and jobs, and corrupt records. Values are plain JSON. It
+        starts after the record whose `position` is `after`, and yields at most `limit`.
 
         Raises:
             InvalidCursorError: `after` is outside the log.
@@ -274,9 +298,10 @@ class Journal(JournalBase):
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     def load(self, stream: str) -> values.Loaded[Any]:
-        """Return a copy of the stream's state as of its last operation.
+        """Return a stream's current state, such as a balance, computed from its operations.
 
-        An empty stream has the state that the reducer's `initial()` returns.
+        The `Reducer` that you passed to `journal.open` as `state` computes it. The result is a copy. An empty stream
+        has the state that the reducer's `initial()` returns.
 
         Raises:
             TypeError: The journal was opened without `state`.
@@ -286,22 +311,29 @@ class Journal(JournalBase):
         return self._run(snapshots.load(self._handle.hooks, stream))
 
     def streams(self) -> list[str]:
-        """Return the sorted names of all streams, including those that are empty after a reset."""
+        """Return the sorted names of all streams (named lists of operations), including those emptied by `reset`."""
         return self._read(log_reading.streams)
 
     def sequence(self, stream: str) -> int:
-        """Return the sequence number of the stream's last operation, or 0 for an unknown or newly reset stream."""
+        """Return the number of a stream's last operation, counting from 1, or 0 if the stream is unknown or empty.
+
+        Pass it to `append` as `expected` to detect another writer.
+        """
         return self._read(log_reading.sequence, stream)
 
     def head(self) -> values.Cursor:
-        """Return the last position of the log, or 0 if it is empty."""
+        """Return the number (position) of the journal's newest record, or 0 if it is empty.
+
+        Pass it as `after` to `read`, `follow` or `wait` to see only what is written from now on.
+        """
         return self._read(log_reading.head)
 
     def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:
-        """Wait until any process commits a record after position `after`, then return the log's last position.
+        """Block until any process writes a new record, and return the number (position) of the newest one.
 
-        If `timeout` passes first, the last position is returned anyway. The log is polled at least ten times a
-        second.
+        A record is new if its number is greater than `after`, which usually comes from `head` or from the previous
+        call. If `timeout` passes first, the newest number is returned anyway. The journal is polled at least ten times
+        a second.
 
         Raises:
             InvalidCursorError: `after` is outside the log.
@@ -359,17 +391,17 @@ class Journal(JournalBase):
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
     ) -> values.Accepted[Any] | values.Uncertain:
-        """Run an effect at most once, and return its outcome.
+        """Call `run` at most once for `key`, and return `Accepted(result)` or `Uncertain()`.
 
-        The intent is durable before `run` is called. If the effect is already accepted or uncertain, the call returns
-        that outcome. If an earlier attempt was interrupted, `reconcile` is called instead of `run`. Concurrent calls
-        for one key share one run.
+        The journal records an intent before it calls `run`. If the effect already has one of these outcomes, the call
+        returns it. If an earlier attempt was interrupted, `reconcile` is called instead of `run`. Concurrent calls for
+        one key share one run.
 
         Args:
             key: The effect's identity in the whole journal: a string, or a tuple of strings and integers.
             run: Performs the effect and returns a proof, such as the provider's ID, of at most 65,536 bytes as JSON. It
                 raises `NotPerformed` if the effect certainly did not happen.
-            reconcile: Looks the effect up at its recipient. It returns the proof, returns `None` to make the effect
+            reconcile: Looks the effect up at its provider. It returns the proof, returns `None` to make the effect
                 uncertain, or raises `NotPerformed` to run it again. A boolean, zero or empty proof must be wrapped in
                 `Found`. Without `reconcile`, an interrupted effect becomes uncertain.
             request: A value that describes the call, such as its arguments. A later call with the same key and a
@@ -440,19 +472,20 @@ class Journal(JournalBase):
         returns: Any = None,
         idempotency_window: Duration | None = None,
     ) -> Any:
-        """Run an effect whose recipient deduplicates by key, and return its result.
+        """Run an effect that is safe to repeat, because its provider deduplicates by key, and return its result.
 
-        An interrupted or failed effect runs again. An exception from `run` is recorded as `failed` and propagates; the
-        effect may still have happened. The errors of `effect` can also occur.
+        Once it has succeeded, later calls return the recorded result. An interrupted or failed effect runs again. An
+        exception from `run` is recorded as `failed` and propagates; the effect may still have happened. The errors of
+        `effect` can also occur.
 
         Args:
-            key: As for `effect`. Send `current_attempt().idempotency_key` to the recipient.
+            key: As for `effect`. Send `current_attempt().idempotency_key` to the provider.
             run: Performs the effect and returns a result of at most 16 MiB as JSON.
             retry_failed: Whether a failed effect runs again. Pass a boolean, or a function that takes the
                 `EffectRecord` and returns a boolean.
             request: As for `effect`.
             returns: As for `effect`.
-            idempotency_window: How long after the first attempt the recipient remembers the key. After that, an
+            idempotency_window: How long after the first attempt the provider remembers the key. After that, an
                 effect that may have happened becomes uncertain instead of running again.
 
         Raises:
@@ -488,9 +521,10 @@ class Journal(JournalBase):
     @overload
     def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None: ...
     def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None:
-        """Return a step's recorded result as `Found(result)`, or `None` if it has none. Nothing is run or written.
+        """Return the result that `step` recorded for a key, without running or writing anything.
 
-        The result is in `Found.proof`. A step that is still running has no result yet.
+        The result is wrapped as `Found(result)`, and is in its `proof` field. If the step has not run or is still
+        running, the call returns `None`.
 
         Raises:
             TypeError: The recorded result does not fit `returns`.
@@ -501,12 +535,15 @@ class Journal(JournalBase):
     def record(self, key: Key) -> values.EffectRecord | None:
         """Return an effect's current state, or `None` if the key is unused or `clear_effect` has cleared it.
 
-        Raise `EffectPrunedError` if the effect was pruned.
+        Raises `EffectPrunedError` if retention or `prune_effects` has deleted the record.
         """
         return self._read(effect_reading.record, key)
 
     def history(self, key: Key) -> list[values.EffectEvent]:
-        """Return all events of an effect, in order. A pruned key raises `EffectPrunedError`."""
+        """Return all events of an effect, such as each attempt and its outcome, oldest first.
+
+        Raises `EffectPrunedError` if retention or `prune_effects` has deleted them.
+        """
         return self._read(effect_reading.history, key)
 
     def unfinished(self, *, prefix: Key | None = None) -> list[values.EffectRecord]:
@@ -541,9 +578,9 @@ class Journal(JournalBase):
         expected_position: int,
         reason: str,
     ) -> None:
-        """Record an operator's decision about an effect.
+        """Record whether an uncertain or interrupted effect happened, after you have checked with the provider.
 
-        If the effect is still running, the call that runs it returns the operator's outcome.
+        If the effect is still running, the call that runs it returns the outcome that you record.
 
         Args:
             key: The effect's key.
@@ -561,9 +598,9 @@ class Journal(JournalBase):
         self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
 
     def clear_effect(self, key: Key, *, reason: str) -> None:
-        """Mark a key as unused, so that the next call runs the effect again.
+        """Mark an effect's key as unused, so that the next call runs the effect again, even if it has happened.
 
-        This also works for a key that `prune_effects` has pruned. An unknown key is ignored.
+        This also works after `prune_effects` has deleted the effect's record. An unknown key is ignored.
 
         Raises:
             EffectInFlightError: The effect is running.
@@ -571,10 +608,10 @@ class Journal(JournalBase):
         self._run(resolution.clear_effect(self._ctx, key, reason))
 
     def prune_effects(self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None) -> int:
-        """Remove old accepted effects and step results, and return their number.
+        """Delete the records of old successful effects and steps to save space, and return their number.
 
-        A later call for a pruned key raises `EffectPrunedError` and runs nothing. Pruning takes several commits; if it is
-        interrupted, call it again.
+        Their keys are remembered, so a later call with one raises `EffectPrunedError` and runs nothing. This takes
+        several commits; if it is interrupted, call it again.
 
         Args:
             settled_before: Only results recorded before this time are removed. In nanoseconds since the Unix epoch.
@@ -595,15 +632,17 @@ class Journal(JournalBase):
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
-        """Complete the effects of the operations after a cursor, and return the cursor for the next call.
+        """Run the outstanding effects of the operations after a cursor, and return the cursor for the next call.
 
-        Recovery runs new effects, reconciles interrupted effects and reuses recorded outcomes. An effect is settled
-        once it is accepted or uncertain. Recovery stops before the first operation that it cannot complete under the
-        `on_*` policies below. An effect's failure is reported in `Settled.stopped` and is not raised. Operations that
-        are appended meanwhile are left for the next call.
+        For each operation, `intents` lists the effects that it should cause. New effects run, interrupted ones are
+        looked up, and finished ones are not repeated. An effect is called settled once it has happened or is uncertain.
+
+        Recovery stops before the first operation that it cannot complete under the `on_*` policies below. An effect's
+        failure is reported in the result's `stopped` and is not raised. Operations that are appended meanwhile are left
+        for the next call.
 
         Args:
-            from_cursor: The position to start after.
+            from_cursor: The result of the previous call, or 0 to start at the beginning.
             intents: Returns an operation's effects, in order. It is called for up to 256 operations ahead, so it must
                 depend only on the operation. A generator is resumed after each effect has settled, so it may use earlier
                 results, at the cost of one more commit per effect.
@@ -643,10 +682,11 @@ class Journal(JournalBase):
         )
 
     def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
-        """Save a reader's position in the log under a name.
+        """Save a cursor under a name, so that a reader can continue from there after a restart.
 
-        `compact` then refuses to drop the operations after that position. This protects only `stream` if it is given,
-        and otherwise all streams.
+        The cursor is the `position` of the last operation that the reader has handled, or the result of `recover`.
+        `compact` then refuses to delete the later operations. That protects only `stream` if it is given, and otherwise
+        all streams.
 
         Raises:
             InvalidCursorError: The cursor is outside the log.
@@ -655,15 +695,18 @@ class Journal(JournalBase):
         self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     def cursor(self, name: str) -> values.Cursor:
-        """Return a saved cursor, or 0 if there is none with this name."""
+        """Return the cursor that `save_cursor` stored under this name, or 0 (the beginning) if there is none."""
         return self._read(cursors.read_cursor, name)
 
     def cursors(self) -> list[values.SavedCursor]:
-        """Return all saved cursors, sorted by name."""
+        """Return all cursors that `save_cursor` has stored, sorted by name."""
         return self._read(cursors.read_cursors)
 
     def delete_cursor(self, name: str) -> None:
-        """Delete a saved cursor, so that it no longer blocks `compact`. An unknown name is ignored."""
+        """Delete a cursor that `save_cursor` stored. An unknown name is ignored.
+
+        Do this when its reader is gone, because the cursor keeps `compact` from deleting the operations after it.
+        """
         self._run(cursors.delete_cursor(name))
 
     def compact(
@@ -675,15 +718,15 @@ class Journal(JournalBase):
         past_effects: Collection[Key] = (),
         past_state: bool = False,
     ) -> values.Cursor:
-        """Drop the content of a stream's operations through a position, and return the last compacted position.
+        """Delete a stream's old operations to save space, and return the `position` up to which they are now deleted.
 
-        Each `op_id` is kept, so appending the same operation again returns `AlreadyCommitted`. One commit makes the
-        operations unreadable, and further commits free their space for reuse. If freeing the space is interrupted, the
-        next `compact` completes it.
+        Each `op_id` is remembered, so appending the same operation again returns `AlreadyCommitted`. One commit makes
+        the operations unreadable, and further commits free their space for reuse. If that is interrupted, the next
+        `compact` completes it.
 
         Args:
             stream: The stream's name.
-            through: The last position to compact. If the stream is already compacted that far, nothing happens.
+            through: The `position` of the last operation to delete. If that is already deleted, nothing happens.
             past_cursors: Compact even if the saved cursors with these names have not reached the operations.
             past_effects: Compact even if the effects with these keys still need their operations, because they are
                 unfinished, uncertain or were left undone by `recover(on_unresolved="pass")`.
@@ -699,9 +742,10 @@ class Journal(JournalBase):
         )
 
     def floor(self, stream: str | None = None) -> values.Cursor:
-        """Return the position through which a stream is compacted, or 0 if nothing is compacted.
+        """Return the earliest cursor from which a stream can still be read, after `compact` has deleted old operations.
 
-        Without `stream`, return the highest such position among all streams.
+        Pass it to `read` as `after`. It is 0 if nothing was deleted. Without `stream`, it is the highest such cursor
+        among all streams.
         """
         return self._read(log_reading.floor, stream)
 
@@ -717,16 +761,16 @@ class Journal(JournalBase):
         return self._run(compaction.reset(self._ctx, stream))
 
     def epoch(self, stream: str) -> int:
-        """Return the stream's epoch, a number that starts at 1 and increases by 1 with each `reset`."""
+        """Return a stream's generation number, which starts at 1 and increases by 1 each time `reset` empties it."""
         return self._read(log_reading.epoch, stream)
 
     def stats(self) -> values.Stats:
-        """Return counts and sizes. This scans the indexes."""
+        """Return the journal's size and its counts of operations, effects and other records. This scans indexes."""
         self._check_caller()
         return self._handle.stats()
 
     def verify(self, *, deep: bool = False) -> Iterator[values.Finding]:
-        """Yield a `Finding` for each problem in the data file, the log, the hash chain or the indexes.
+        """Check the journal for corruption, and yield a `Finding` for each problem.
 
         Args:
             deep: Also compare each saved snapshot of a stream's state with the state computed from the stream's
@@ -749,9 +793,10 @@ class Journal(JournalBase):
         return outbox.find_malformed(self._store) if self._store.is_remote else iter(())
 
     def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
-        """Write a consistent copy to a missing or empty directory, and return its last position.
+        """Copy the journal to a missing or empty directory, and return the number of the last record in the copy.
 
-        Writers are not blocked. The copy is verified and flushed before it is renamed to its destination.
+        The copy is consistent, and writers are not blocked. It is verified and flushed before it is renamed to its
+        destination.
 
         Raises:
             FileExistsError: The directory is not empty.
@@ -779,7 +824,7 @@ class Journal(JournalBase):
         return self._handle.rewrite(self._store.vacuum)
 
     def rebuild(self) -> None:
-        """Recreate the indexes from the log, and drop corrupt cursors and snapshots.
+        """Repair corrupt indexes by recreating them from the records. Corrupt saved cursors and states are dropped.
 
         Like `vacuum`, this replaces the data file, and it raises the same errors. A corrupt log must be restored from a
         backup. On PostgreSQL, this raises `TypeError`.
@@ -792,10 +837,13 @@ class Journal(JournalBase):
         return self._run(resolution.restored())
 
     def confirm_restored(self) -> None:
-        """Confirm that a restored journal lacks no effect that happened after its backup.
+        """Let effects run again after the journal was restored from a backup.
 
-        Until you confirm, a call for an effect with no record only looks the effect up with `reconcile`. If that finds
-        no proof, the call raises `EffectUnresolvedError` with the reason "restored", and nothing is run or recorded.
+        A restored journal does not know the effects that happened after the backup, and could repeat them. Check the
+        providers' records before you confirm.
+
+        Until you confirm, a call for an effect with no record only looks it up with `reconcile`. If that finds nothing,
+        the call raises `EffectUnresolvedError` with the reason "restored", and nothing is run or recorded.
         """
         self._run(resolution.confirm_restored(self._ctx))
 

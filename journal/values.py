@@ -19,7 +19,11 @@ else:
 
 
 class Cursor(int):
-    """The log position that a reader has reached. The start of the log is 0."""
+    """An integer that marks how far a reader has got in the journal.
+
+    The journal numbers its records from 1, and such a number is called a position. A cursor is the position of the last
+    record that was handled, or 0 at the start.
+    """
 
     __slots__ = ()
 
@@ -53,11 +57,11 @@ def _without_structs(value: Any) -> Any:
 
 
 class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, array_like=True):
-    """A committed operation.
+    """A stored operation (an event), as `Journal.append` and `Journal.read` return it.
 
     Attributes:
         sequence: The operation's number in its stream, starting at 1.
-        position: The operation's number in the log, starting at 1.
+        position: The operation's number among all records of the journal, starting at 1.
         at: The time of the commit, in nanoseconds since the Unix epoch.
         operation: The payload, decoded from its stored form.
         repeated: True if this operation had already been appended. The other fields then describe the original commit.
@@ -75,9 +79,11 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
     epoch: int = 1
 
     def effect_key(self, action: str, *subject: str | int | UUID) -> tuple[str | int, ...]:
-        """Return `(stream, epoch, op_id, action, *subject)`, a key for one of this operation's effects.
+        """Return a key for an effect that this operation causes, such as `committed.effect_key("receipt")`.
 
-        The key includes the epoch, so an `op_id` that is reused after a `reset` gets new effects.
+        Add `subject` to tell several effects of one action apart. The key is
+        `(stream, epoch, op_id, action, *subject)`. `Journal.reset` increases the epoch, so an `op_id` that is reused
+        after a reset gets new effects.
 
         Raises:
             TypeError: A part is not a `str`, an `int` or a `UUID`.
@@ -99,7 +105,11 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
 
 
 class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
-    """The result of appending an operation again after `Journal.compact` has dropped its payload, or after it expired."""
+    """The result of `Journal.append` for a repeated `op_id` whose original operation has since been deleted.
+
+    Nothing was written. It is like `Committed`, but has no `operation`, because `Journal.compact` or the app's
+    `retention` has deleted that to save space.
+    """
 
     stream: str
     sequence: int
@@ -119,10 +129,11 @@ class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_default
 
 
 class Envelope(msgspec.Struct, Generic[Operation], frozen=True):
-    """An operation with its metadata, as `apply` receives it from a `Reducer` with `envelope=True`.
+    """An operation together with its ID, actor and time, for a `Reducer` that needs those to compute the state.
 
-    The fields are those of `Committed`. They are the same when the operation is appended and when it is replayed. There
-    is no position, because that is assigned only after `apply` has accepted the operation.
+    The reducer's `apply` receives it if you pass `envelope=True`. The fields are those of `Committed`, and are the same
+    each time the state is computed. There is no `position`, because that is assigned only after `apply` has accepted
+    the operation.
     """
 
     operation: Operation
@@ -133,7 +144,11 @@ class Envelope(msgspec.Struct, Generic[Operation], frozen=True):
 
 
 class Loaded(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """A stream's state, with the position and sequence of its last operation. Both are 0 for an empty stream."""
+    """The result of `Journal.load`: the state that was computed from a stream's operations.
+
+    `sequence` is the number of the last operation in the stream, and `cursor` is its number in the whole journal. Both
+    are 0 for an empty stream.
+    """
 
     state: T
     cursor: Cursor
@@ -141,7 +156,7 @@ class Loaded(msgspec.Struct, _Response, Generic[T], frozen=True):
 
 
 class SavedCursor(msgspec.Struct, _Response, frozen=True):
-    """A reader's position, saved with `Journal.save_cursor`.
+    """A bookmark that records how far a reader has got, saved with `Journal.save_cursor`.
 
     `stream` is `None` if it applies to all streams, and `at` is the time it was saved.
     """
@@ -156,8 +171,8 @@ class Accepted(msgspec.Struct, _Response, Generic[T], frozen=True):
     """The outcome of an effect that happened.
 
     Attributes:
-        proof: The recipient's identifier for the effect, such as a message ID.
-        via: The source of the proof: `run`, `reconcile` or `resolve`.
+        proof: The effect's result, such as the provider's message ID.
+        via: Where the result came from: the effect itself (`run`), a lookup (`reconcile`) or an operator (`resolve`).
     """
 
     proof: T
@@ -177,9 +192,10 @@ class Uncertain(msgspec.Struct, _Response, frozen=True):
 
 
 class Found(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """Wraps a value that exists, so that it cannot be mistaken for a missing one.
+    """Wraps a result, so that an empty one cannot be mistaken for "not found".
 
-    `reconcile` must wrap a proof that is `None`, a boolean, zero or empty. `Journal.step_result` wraps every result.
+    If a `reconcile` lookup finds an effect whose result is `None`, a boolean, zero or empty, it must return
+    `Found(result)`. `Journal.step_result` wraps every result. The value is in `proof`.
     """
 
     proof: T
@@ -190,15 +206,16 @@ class EffectRecord(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         guarantee: `at_most_once` or `idempotent`.
-        phase: `intent`, `accepted`, `uncertain` or `failed`. See `Journal.unfinished` for corrupt records.
+        phase: `intent` (started, with no outcome yet), `accepted` (it happened), `uncertain` or `failed`. See
+            `Journal.unfinished` for corrupt records.
         attempts: The number of attempts. Each attempt starts by recording an intent.
         first_at: The time of the first intent, in nanoseconds since the Unix epoch.
-        proof: The proof or result as plain JSON, if the effect is accepted.
+        proof: The effect's result as plain JSON, if it happened.
         via: The source of the outcome: `run`, `reconcile` or `resolve`.
         reason: Why the effect failed, why an attempt ended without an outcome, or why an operator resolved it.
         error: The exception that ended the last attempt, as `Type: text`.
         owner: The ID of the open journal object that started the last attempt.
-        position: The position of the effect's last event. Pass it to `resolve` as `expected_position`.
+        position: A number that grows with each change of the effect. Pass it to `resolve` as `expected_position`.
     """
 
     key: StoredKey
@@ -237,7 +254,7 @@ class EffectEvent(msgspec.Struct, _Response, frozen=True):
 
 
 class LogEntry(msgspec.Struct, _Response, frozen=True):
-    """A log record of any kind.
+    """One raw record of the journal, such as an operation or a change of an effect, as `Journal.log` yields it.
 
     Attributes:
         kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `replica`, `pruned` or
@@ -265,14 +282,15 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
             or `diverged`. If waiting: `sleep`, `event`, `job`, `delay`, `limit`, `paused`, `retry`, `grace`, `in-flight`,
             `restored` or `storage-error`. If pending: `limit` while the handler's limit for its `by` value is full.
             If cancelled: the argument of `cancel`. After erasure: `erased`.
-        error: The exception that stopped the last execution, as `Type: text`.
+        error: The exception that stopped the handler's last run, as `Type: text`.
         result: The return value of a completed job. It is plain JSON if the handler's type is unknown or has changed.
         due_at: When a waiting job resumes, if that depends on the time.
         key: The key of the effect on which the job is waiting or parked.
         wait: The name of the sleep, event or limit that the job is waiting for. For a job, it is `<handler>/<id>`.
         failures: The attempts counted against the handler's `retry`.
-        operation_position: The position of the job's operation.
-        position: The position of the job's last record, or 0 if it has none yet.
+        operation_position: The number of the journal record that holds the submitted value.
+        position: A number that grows with each change of the job, starting at 0. `Admin` takes it as
+            `expected_position`.
         labels: The result of the handler's `labels` function.
         parent: The handler and the ID of the job that submitted this one, or `None`.
         worker: `<host>:<process ID>` while the job is running, and otherwise `None`.
@@ -300,10 +318,11 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
 
 
 class Recovered(msgspec.Struct, _Response, frozen=True):
-    """The result of `App.recover`.
+    """The result of `App.recover`: how many jobs the call completed, left waiting or parked.
 
-    Every job whose operation is at or before the log position `cursor` is finished. The other fields count the jobs
-    that this call completed, left waiting or parked.
+    Attributes:
+        cursor: How far the journal is free of unfinished jobs. Every job whose `JobInfo.operation_position` is at most
+            this number has finished.
     """
 
     cursor: Cursor
@@ -317,7 +336,7 @@ class Restored(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         incarnation: The ID of this copy, as 32 hexadecimal digits.
-        head: The last position in the backup. Later records of the original journal are missing.
+        head: The number of the last record in the backup. Later records of the original journal are missing.
         at: When the copy was made, in nanoseconds since the Unix epoch.
         confirmed_at: When `confirm_restored` was called, or `None`.
     """
@@ -352,12 +371,14 @@ class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_o
 
 
 class OutboxEntry(msgspec.Struct, _Response, frozen=True):
-    """An operation that `Journal.enqueue` stored, but that has not been appended to the log.
+    """An operation that your own database transaction stored, and that the journal has not taken in yet.
+
+    `Journal.enqueue` and `submit(..., connection=...)` put it in a table called the outbox. `Journal.outbox` lists it.
 
     Attributes:
         at: When it was enqueued, in nanoseconds since the Unix epoch.
         operation: Plain JSON, or `None` if it is nested too deeply to decode.
-        reason: The error with which it was refused, as `Type: text`, or `None` if it is waiting.
+        reason: The error with which the journal rejected it, as `Type: text`, or `None` if it is waiting.
     """
 
     id: int

@@ -15,11 +15,13 @@ Key = str | UUID | tuple[str | int | UUID, ...]
 
 
 class Intent(msgspec.Struct, frozen=True):
-    """One effect that an operation causes.
+    """Describes one effect for `Journal.recover` to run. Its `intents` function returns these for each operation.
 
-    With `reconcile` and no `idempotency_window`, it runs at most once, like `Journal.effect`. Otherwise it may be
-    repeated, like `Journal.run_effect`, and `reconcile` is used once the window has passed. The fields are the parameters
-    of those methods. Durations are seconds or `timedelta`.
+    With `reconcile`, the effect runs at most once, like `Journal.effect`. Without it, an interrupted effect is
+    repeated, like `Journal.run_effect`. With `idempotency_window`, it is repeated during that time, and `reconcile` is
+    used afterwards.
+
+    The fields are the parameters of those methods. Durations are seconds or `timedelta`.
     """
 
     key: Key
@@ -34,7 +36,7 @@ class Intent(msgspec.Struct, frozen=True):
 
 
 class Stop(msgspec.Struct, frozen=True):
-    """The operation and effect at which recovery stopped.
+    """Where and why `Journal.recover` stopped early. It is the `stopped` attribute of the result.
 
     Attributes:
         reason: "skipped", "failed", "unresolved", "uncertain", "in_flight", "conflict", "corrupt" or "orphaned".
@@ -50,9 +52,10 @@ class Stop(msgspec.Struct, frozen=True):
 
 
 class Settled(int):
-    """The result of `recover`: the cursor through which all operations have settled, with counts of their effects.
+    """The result of `Journal.recover`: the cursor to pass to the next call, with counts of the effects.
 
-    If no operation settled, the value is the cursor that recovery started from.
+    The effects of all operations up to this cursor are done. If the call completed no operation, the value is the
+    cursor that it started from.
 
     Attributes:
         stopped: The reason why recovery ended early, or `None`.

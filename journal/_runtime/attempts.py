@@ -109,7 +109,7 @@ class Attempt(msgspec.Struct, frozen=True):
         key: The effect's key.
         attempt: The number of the attempt, from 1.
         not_after: The intent's time plus `run_timeout`, in nanoseconds since the epoch, or `None`.
-        idempotency_key: 32 hexadecimal digits for the recipient. They depend only on the journal ID and the key.
+        idempotency_key: 32 hexadecimal digits for the provider. They depend only on the journal ID and the key.
         deadline: The end of `run_timeout` in `time.monotonic()` seconds. `None` without that option, and in a lookup.
     """
 

@@ -77,12 +77,13 @@ class App:
     Args:
         location: The journal's location, as for `journal.open`.
         concurrency: The number of jobs that each worker runs at once.
-        grace: How long after an attempt its request may still reach the recipient. A lookup that finds nothing counts
-            only after this time. Each effect can override it.
-        retention: How long to keep a finished job or a direct call before a worker or `recover` deletes it. Only its
-            ID and its keys remain, so that they do not run again. By default, nothing is deleted.
-        forget_after: How long after a job has finished its ID and keys are deleted too, and can then run again. It must
-            be at least `retention`, and longer than every idempotency window. By default, they are kept forever.
+        grace: How long a request can take to reach the provider after its sender has crashed or timed out. A
+            `reconcile` lookup that finds nothing is trusted only after this time. Each effect can override it.
+        retention: How long to keep a finished job, or an effect that was called outside a job. A worker or `recover`
+            then deletes it. Its ID and its keys remain, so that they do not run again. By default, nothing is deleted.
+        forget_after: How long to remember the ID and the keys of a finished job. After that, they can run again. It
+            must be at least `retention`, and longer than every duration given as `idempotent`. By default, they are
+            kept forever.
         **options: The other options of `journal.open`.
     """
 
@@ -117,7 +118,7 @@ class App:
 
     @property
     def journal(self) -> sync.Journal:
-        """The open `Journal`."""
+        """The `Journal` in which the app stores its jobs and effects. It is opened on first use."""
         return self._sessions.get().journal
 
     def close(self) -> None:
@@ -136,10 +137,12 @@ class App:
 
     @contextlib.contextmanager
     def override(self, location: str | os.PathLike[str], *, replay: bool = False, **options: Any) -> Iterator[Self]:
-        """Use another location, and options such as `clock` or `concurrency`, within a test's `with` block.
+        """Point the app at another journal for the duration of a `with` block, as in a test.
 
-        The app is closed at both ends of the block. With `replay`, each job is replayed once more before it completes,
-        so that a handler that would take a different path after a crash is parked at once.
+        You can also replace options such as `clock` or `concurrency`. The app is closed at both ends of the block.
+
+        With `replay=True`, each handler runs once more before its job completes. A handler that would take another path
+        after a crash is then parked at once, so that the test finds the mistake.
         """
         original, replays = (self._location, self._concurrency, self._options), self._registry.replays
         check_bool(replay, "replay")
@@ -156,14 +159,15 @@ class App:
     # Declarations
 
     def limit(self, name: str, *, concurrency: int | None = None, rate: tuple[int, Duration] | None = None) -> Limit:
-        """Declare a limit for the `limit=` option of handlers, or of effects and steps. It holds across all processes.
+        """Declare a limit on how many calls run at once or start per period, across all processes.
 
-        On an effect or step, a limit counts attempts and lookups. On a handler, it counts executions. A job that waits
-        holds no slot.
+        Pass the result as `limit=` to effects and steps, or to handlers. On an effect or step, it counts each attempt
+        and each `reconcile` lookup. On a handler, it counts each run of the function, including replays. A job that is
+        waiting does not count.
 
         Args:
             name: Unique among limits. Processes that use the same name share the counts.
-            concurrency: The most calls or executions at once.
+            concurrency: The most calls that may run at once.
             rate: `(n, period)` allows `n` starts in any `period`.
 
         Raises:
@@ -216,9 +220,10 @@ class App:
         Args:
             function: The function, if the decorator is used without options.
             name: Unique among effects and steps; the function's name by default. A changed name is a new effect.
-            key: A function that takes any of the effect's arguments by name, and returns a key part or a tuple of
-                parts. The key is then `(name, *parts)`. The default key, `(handler, epoch, id, name)`, identifies the
-                job and so allows one call per job.
+            key: A function that decides which calls are the same effect, such as `lambda order: order.id`. It takes any
+                of the effect's arguments by name, and returns a string, an integer, a `UUID` or a tuple of them.
+                Without it, each job can call the effect once. The stored key is `(name, *parts)`, or
+                `(handler, epoch, id, name)` without `key`. The `epoch` is 1 unless you have used `Journal.reset`.
             scope: With "journal", all jobs and direct calls that use a key share one effect. With "job", which requires
                 `key`, the key is `(handler, epoch, id, name, *parts)`. Use that to call an effect in a loop.
             idempotent: `True` if a failed or interrupted attempt is safe to repeat. A duration allows repeats for that
@@ -226,8 +231,8 @@ class App:
             retry: The retry schedule for the function and its `reconcile` lookup. A call outside a job makes only one
                 attempt.
             not_performed: Exception types that prove that nothing happened, so that the effect may run again.
-            permanent: Exception types that are a final refusal. The call raises `EffectFailedError`, and does so again
-                each time the handler is replayed.
+            permanent: Exception types that are final, such as a declined card. The call raises `EffectFailedError`, and
+                does so again each time the handler is replayed.
             on_uncertain: The action if the outcome is uncertain. "park" parks the job, "raise" raises
                 `EffectUncertainError`, and "continue" returns `None`. Outside a job, "park" raises too.
             on_exhausted: The action if all attempts have failed and the effect certainly did not happen. "park" parks
@@ -298,10 +303,12 @@ class App:
         limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Any:
-        """Declare a computation whose result is recorded after it has run, such as a model call or a random ID.
+        """Declare a function whose result is recorded, so that a replay of the job gets the same result.
 
-        A crash can repeat a step. In a job, any exception from it is retried, unless it is `permanent`. The options are
-        those of `effect`, except that `run_timeout` does not default to the app's.
+        Use it for anything that can vary, such as the time, a random ID, a query or a model call. A crash can repeat a
+        step, so it must not change other systems. In a job, any exception from it is retried, unless it is `permanent`.
+
+        The options are those of `effect`, except that `run_timeout` does not default to the app's.
         """
         options = {
             "retry": check_retry(retry),
@@ -358,29 +365,33 @@ class App:
         retry: Retry = _DEFAULT_RETRY,
         on_diverged: Literal["park", "continue"] = "park",
     ) -> Any:
-        """Declare a durable function that runs once for each operation that is submitted to it.
+        """Declare a function that runs once for each value that is submitted to it. That run is a job.
 
-        A job resumes by running the function again from the top. Recorded effects, steps and waits return at once, and
-        all other code must be repeatable.
+        After a crash, retry or wait, the function runs again from the top. Effects, steps and waits that have finished
+        then return their recorded results at once. All other code must be safe to repeat.
+
+        A submitted value is called an operation, and is stored in a stream: a named list of operations.
 
         Args:
-            stream: The stream of the operations, which are decoded as the annotation of the function's argument.
-                Several handlers may share a stream. By default, the stream has the handler's name.
+            stream: The stream to read. Its operations are decoded as the annotation of the function's argument. If
+                several handlers share a stream, each gets a job for each operation. By default, the stream has the
+                handler's name.
             name: Unique among handlers; the function's name by default. Under a new name, the handler no longer has
                 its old jobs or knows their IDs, so pass the old name when you rename the function.
-            start: Where a new handler starts if its stream already has operations. It requires `name`. If such a
-                handler has no `start`, the app's next use raises `ValueError`.
-            ordered_by: A function of the operation. Jobs for which it returns equal values run one at a time, in log
-                order.
+            start: Whether a new handler also handles the operations that its stream already has ("beginning"), or only
+                later ones ("end"). It requires `name`. If the stream has operations and `start` is missing, the app's
+                next use raises `ValueError`.
+            ordered_by: A function of the operation. Jobs for which it returns equal values run one at a time, in the
+                order of their submission.
             debounce: A quiet period, or `(quiet, maximum)`; requires `ordered_by`. A job waits for the quiet period,
                 and is cancelled if a later operation with the same value arrives before it starts. `maximum` bounds
                 the wait, counted from the first job that was replaced.
             priority: A function of the operation. Jobs with higher values start first; the default is 0.
             labels: A function of the operation that returns up to eight pairs of strings, for `App.jobs`.
-            limit: One result of `App.limit` or `Limit.by`, or a list of them, that bound the executions.
+            limit: One result of `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
             retry: The schedule for exceptions from the function's own code.
-            on_diverged: The action if a replay does not call again an effect that the job has recorded. "park" parks
-                the job before it can act on a second path. "continue" only logs `effect_not_replayed`.
+            on_diverged: The action if a replay takes another path, and so skips an effect that the job called before.
+                "park" parks the job before it starts a new effect. "continue" only logs `effect_not_replayed`.
 
         Raises:
             TypeError: The function does not take one argument, or an annotation cannot be stored.
@@ -425,14 +436,17 @@ class App:
         limit: Limits = None,
         retry: Retry = _DEFAULT_RETRY,
     ) -> _HandlerDecorator:
-        """Declare a handler that gets one job for each tick of a schedule, however many workers there are.
+        """Declare a handler that runs on a schedule, such as every night.
 
-        The function receives the tick as a `datetime` in `timezone`. The job's ID is that instant in UTC, such as
-        `2027-01-01T05:00:00Z`, and its stream is `schedule/<name>`. A new or changed schedule has ticks from the app's
-        next use.
+        Each scheduled time is called a tick, and gets one job however many workers there are. The function receives the
+        tick as a `datetime` in `timezone`. The job's ID is that instant in UTC, such as `2027-01-01T05:00:00Z`, and its
+        stream is `schedule/<name>`.
 
-        When the clocks change, a fixed local time follows the rules of Debian's cron: it runs only the first time on a
-        day that repeats it, and at the end of the gap on a day that skips it.
+        A new or changed schedule starts when the new code first opens the journal for writing, for example to start a
+        worker. Earlier ticks do not run.
+
+        Daylight saving time follows the rules of Debian's cron. If a day repeats a fixed local time, the job runs only
+        the first time. If a day skips that time, the job runs at the end of the gap.
 
         Args:
             when: A cron expression with five fields, or an interval of whole seconds that is aligned to the Unix epoch.
@@ -472,21 +486,24 @@ class App:
         return Handler(self._sessions, function, stream)
 
     def around_job(self, hook: Hook) -> Hook:
-        """Register a function that takes a `JobInfo` and returns a context manager for each execution of a job.
+        """Register a context manager that wraps each run of a handler, for example to set up logging.
 
-        The context manager runs in the handler's thread or task. It sees the handler's exceptions but cannot suppress
-        them, and exits normally if the job is suspended. An exception from the context manager is treated as if the
-        handler had raised it.
+        `hook` takes a `JobInfo` and returns the context manager. It is entered for each replay too, in the handler's
+        thread or task. It sees the handler's exceptions but cannot suppress them. If the job stops to wait, it exits
+        normally. An exception from the context manager is treated as if the handler had raised it.
         """
         check_function(hook, "hook", ("job",))
         self._registry.job_hooks.append(hook)
         return hook
 
     def around_lookup(self, hook: LookupHook) -> LookupHook:
-        """Register a function whose context manager wraps each `reconcile` lookup that a worker runs outside a job.
+        """Register a context manager for `reconcile` lookups outside jobs, for example to close database connections.
 
-        It also wraps an effect that a worker sends again outside a job, at an operator's request.
-        The context manager runs in the lookup's thread or task, and does not see the lookup's exceptions.
+        A worker looks up an interrupted effect by itself if no job will call it again. `around_job` does not cover that
+        lookup, but this hook does. It also covers an effect that a worker sends again at an operator's request.
+
+        `hook` takes no arguments and returns the context manager. That runs in the lookup's thread or task, and does
+        not see the lookup's exceptions.
         """
         check_function(hook, "hook", ())
         self._registry.lookup_hooks.append(hook)
@@ -526,10 +543,13 @@ class App:
         return self._wait_async("sleep_async", waits.sleep, name, duration)
 
     def wait_for(self, name: str, *, timeout: Timeout = None, returns: Any = None, default: Any = ...) -> Any:
-        """Suspend the current job until `Job.deliver` supplies a value, and return it as the type `returns`.
+        """Suspend the current job until `Job.deliver` sends it a value under `name`, and return the value.
 
-        Each call with a name takes the next value of that name. A value that does not fit `returns` is recorded as
-        rejected, and the wait goes on. If the timeout expires first, the call returns `default`.
+        Use it to wait for an approval or a webhook. The job holds no thread meanwhile. Each call takes the next value
+        of that name. If `timeout` passes first, the call returns `default`.
+
+        Pass a type as `returns` to convert the value. A value that does not fit is recorded as rejected, and the wait
+        goes on.
 
         Raises:
             WaitTimeoutError: The timeout expired and there is no default.
@@ -545,11 +565,13 @@ class App:
         return scope.PendingAnswer("wait_for_async", coroutine)
 
     def wait_any(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Any:
-        """Suspend the current job until one source is ready, and return the first that was, or `None` at the timeout.
+        """Suspend the current job until the first of several messages or jobs is ready, and return which one.
 
-        A source is the name of an event, which is ready if it has a value that no wait has taken, or a `Job`, which is
-        ready once it has completed or was cancelled. The answer is recorded. Read the value with `wait_for` or
-        `Job.result`.
+        Each of `sources` is a message name or a `Job`. A name is ready if `Job.deliver` has sent a value that no wait
+        has taken yet. A job is ready once it has completed or was cancelled. Afterwards, read the value with `wait_for`
+        or `Job.result`.
+
+        If `timeout` passes first, the result is `None`. A replay gets the same result. `name` identifies this wait.
 
         Raises:
             ValueError: There are no sources.
@@ -563,9 +585,10 @@ class App:
         return scope.PendingAnswer("wait_any_async", coroutine)
 
     def wait_all(self, name: str, sources: Sources, *, timeout: Timeout = None) -> list[Any]:
-        """Act like `wait_any`, but wait for all sources. The job is woken once, however many there are.
+        """Suspend the current job until all the given messages and jobs are ready, and return them as a list.
 
-        Return the ready sources in the given order. Some are missing only if the timeout has expired.
+        The arguments are those of `wait_any`. The job is woken once, however many sources there are. The list is in the
+        given order. If `timeout` passes first, it has only the sources that are ready.
         """
         ready: list[Any] = self._wait("wait_all", self._wait_for_sources, name, _listed(sources), timeout)
         return ready
@@ -595,11 +618,13 @@ class App:
         return [sources[index] for index in indexes]
 
     def patched(self, name: str) -> bool:
-        """Return whether the current job should take the new path of a changed handler.
+        """Return `False` in a job that older code took past this point, and `True` in all others.
 
-        The answer is `False` if the job has recorded calls that this execution has yet to reach, because older code
-        passed this point. It is recorded, and never changes. Write `if app.patched("receipt"):` around a call that you
-        add, and `if not app.patched("no-fax"):` around one that you remove.
+        Use it to change a handler while it has unfinished jobs, so that those jobs keep their old path. Write
+        `if app.patched("receipt"):` around a call that you add, and `if not app.patched("no-fax"):` around one that you
+        remove. `name` identifies the change. A job gets the same answer in every replay.
+
+        A job counts as past this point if it has already called an effect, step or wait that comes later.
 
         Raises:
             RuntimeError: There is no current job.
@@ -608,7 +633,10 @@ class App:
         return answer
 
     def patched_async(self, name: str) -> Coroutine[Any, Any, bool]:
-        """Act like `patched` in an async handler. It first waits for the handler's other tasks to catch up."""
+        """Act like `patched` in an async handler.
+
+        If the handler has other tasks, this first lets them replay the calls that they made before.
+        """
         return scope.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
 
     def _wait(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Any:
@@ -674,13 +702,13 @@ class App:
                 yield job
 
     def check(self, *, progress: Callable[[int, int], object] | None = None) -> Iterator[Finding]:
-        """Replay the unfinished jobs against this code before you deploy it, and yield the problems.
+        """Test whether the unfinished jobs can continue with this code, and yield a `Finding` for each problem.
 
-        There is a `Finding` for each job that would be parked or would raise, and for each saved handler that the code
-        lacks. A replay stops at the job's first unrecorded call. No effect, step or lookup runs, and nothing is
-        written, but the handlers' other code does run.
+        Call it before you deploy. It reports each job that would be parked or would raise, and each handler that the
+        journal knows but the code lacks.
 
-        `progress` is called with the number of jobs checked so far and their total.
+        Each job is replayed as far as it had got. No effect, step or lookup runs, and nothing is written, but the
+        handlers' other code does run. `progress` is called with the number of jobs checked so far and their total.
         """
         scope.reject_in_job(self._sessions, "check()")
         with self._without_writing():
@@ -698,18 +726,21 @@ class App:
             yield finding
 
     def audit(self, since: datetime | Duration, until: datetime | Duration | None = None) -> Iterator[Finding]:
-        """Compare the journal with the recipients' own records, which each `Effect.audit` function lists.
+        """Compare the journal with the providers' own records of a period, and yield a `Finding` for each difference.
 
-        The `kind` of a `Finding` is one of these:
+        First register a function that lists those records, with `Effect.audit`. The `kind` of a finding is one of
+        these:
 
-        - `missing`: The effect is accepted, but the recipient has no record of it.
-        - `duplicated`: The recipient has several records of it.
-        - `unknown`: The recipient has a record that the journal did not send.
-        - `found`: The effect is uncertain, failed or interrupted, but the recipient has a record of it.
+        - `missing`: The journal says that the effect happened, but the provider has no record of it.
+        - `duplicated`: The provider has several records of it.
+        - `unknown`: The provider has a record that the journal did not send.
+        - `found`: The effect is uncertain, failed or interrupted, but the provider has a record of it.
 
-        Attempts within `grace` of either bound are ignored, so let consecutive periods overlap. Nothing is written.
-        The period starts no earlier than `grace` after the start of the retention period.
-        The call reads all calls in the journal, and keeps the recipients' records of the period in memory.
+        Attempts within the app's `grace` of either end of the period are ignored, so let consecutive periods overlap.
+        If the app has a `retention`, the audit starts no earlier than `grace` into the retention period.
+
+        Nothing is written. The call reads all calls in the journal, and keeps the providers' records of the period in
+        memory.
 
         Args:
             since: A `datetime` with a time zone, or a duration before now.
@@ -735,9 +766,10 @@ class App:
     # Running jobs
 
     def recover(self) -> Recovered:
-        """Run jobs until no work is due, without waiting for timers or other workers.
+        """Run all jobs that are due, new or interrupted, and then return. Use `worker` to run them continuously.
 
-        This also adds the ticks of schedules that are due, and reconciles interrupted effects that no job will call.
+        It does not wait for sleeping jobs or for other workers. It also starts scheduled jobs that are due, and looks
+        up interrupted effects that no job will call again.
 
         Plain handlers run in pool threads, or in the calling thread if `concurrency` is 1. Async handlers run on a
         background event loop. A job's failure is recorded and not raised.
@@ -766,15 +798,15 @@ class App:
         handlers: Iterable[str | Handler[Any, Any, Any]] | None = None,
         concurrency: int | None = None,
     ) -> Iterator[None]:
-        """Run the work of `recover` continuously in the background, for the duration of a `with` block.
+        """Run jobs in the background as they become due, for the duration of a `with` block.
 
         If the database cannot be reached, the worker logs that and keeps trying.
 
         Args:
             shutdown_timeout: On exit, each job is suspended at its next effect, step or wait, and running effects get
                 this long to finish. After that they continue in the background, for as long as the process lives.
-            handlers: The handlers whose jobs this worker runs; all by default. It still creates the ticks of every
-                schedule, and runs lookups.
+            handlers: The handlers whose jobs this worker runs; all by default. It still creates the jobs of every
+                schedule, and runs `reconcile` lookups.
             concurrency: Overrides the app's `concurrency`.
 
         Raises:

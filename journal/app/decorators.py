@@ -53,13 +53,19 @@ class Effect(Protocol[P, R_co]):
     __name__: str
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
-        """Run the effect unless it has an outcome, and return the function's result."""
+        """Run the effect and return its result. If it has already happened, return the recorded result."""
 
     def reconcile(self, lookup: F, /) -> F:
-        """Register the function that looks up an open intent at the recipient, and return it unchanged.
+        """Register the function that asks the provider whether an interrupted call happened. Use it as a decorator.
 
-        It takes any of the effect's arguments by name. It returns the effect's result, returns `None` if the outcome is
-        unknown, or raises `NotPerformed`. The last two count only after `grace`. Any other exception is a failed lookup.
+        The function takes any of the effect's arguments by name, and answers in one of three ways:
+
+        - It returns the effect's result if the effect happened.
+        - It raises `NotPerformed` if the effect did not happen, so that it runs again.
+        - It returns `None` if it cannot tell, which makes the effect uncertain.
+
+        A request can arrive late, so the last two answers count only once the `grace` period has passed. Any other
+        exception means that the lookup failed.
 
         Raises:
             TypeError: It names an unknown argument, or is `async def` although the effect is not.
@@ -67,10 +73,10 @@ class Effect(Protocol[P, R_co]):
         """
 
     def audit(self, function: F, /) -> F:
-        """Register the function that lists the recipient's own records for `App.audit`, and return it unchanged.
+        """Register the function that lists the provider's own records for `App.audit`. Use it as a decorator.
 
         It is called as `function(since, until)` with two `datetime` objects in UTC, and may be `async def`. For each
-        effect that the recipient performed in that time, it yields `(idempotency_key, proof)`. The key is the one that
+        effect that the provider performed in that time, it yields `(idempotency_key, proof)`. The key is the one that
         the effect sent, from `current_attempt()`, or `None` if the record has none. Leave out refused requests.
 
         Raises:

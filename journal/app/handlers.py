@@ -64,13 +64,14 @@ async def _act_async(sessions: Sessions, action: _Action[T]) -> T:
 
 
 class Handler(Generic[Operation, Returned, Result]):
-    """A function that is decorated with `App.handler` or `App.schedule`.
+    """A function that is decorated with `App.handler` or `App.schedule`. Call its `submit` to create a job.
 
-    For an `async def`, `Returned` is a coroutine for `Result`.
+    The type parameters are the function's argument, what a plain call returns, and the job's result. The last two
+    differ only for an `async def`, whose call returns a coroutine.
 
     Attributes:
         name: The handler's name.
-        stream: The stream whose operations it handles.
+        stream: The name under which its submitted values are stored. By default, it is the handler's name.
     """
 
     def __init__(self, sessions: Sessions, function: Function, stream: str) -> None:
@@ -93,27 +94,28 @@ class Handler(Generic[Operation, Returned, Result]):
     def submit(
         self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
     ) -> Job[Result]:
-        """Append an operation durably, and return this handler's job for it. A worker or `App.recover` runs the job.
+        """Store a job that will call the handler with `operation`, and return it. A worker or `App.recover` runs it.
 
-        Every handler of the stream gets a job. Submitting an equal operation with the same `id` changes nothing. If
-        the job of that `id` has expired, the methods of the returned job raise `JobNotFoundError`.
+        Submitting an equal value with the same `id` again changes nothing, so a retry is safe. If the app's `retention`
+        has deleted the job of that `id`, the methods of the returned job raise `JobNotFoundError`. If several handlers
+        share a stream, each gets its own job.
 
-        If a handler submits a new operation without a `connection`, its jobs are *children* of that handler's job. The
-        submission is recorded like an effect, so a replay neither repeats it nor compares the operation.
+        A new job that a handler submits without a `connection` is a *child* of that handler's job. The submission is
+        recorded like an effect, so a replay neither repeats it nor compares the value.
 
         Args:
             operation: The handler's argument.
-            id: Identifies the operation in the stream.
+            id: Identifies the job, such as an order number.
             delay: A duration, or a `datetime` with a time zone, before which the jobs do not start. Only the delay of
                 the first submission counts.
-            connection: Makes the operation part of this connection's transaction, as in `Journal.enqueue`. The job
-                exists once the transaction commits. If the operation is refused then, the job's methods raise
-                `OperationRefusedError`.
+            connection: Your own PostgreSQL connection, as in `Journal.enqueue`. The job then exists only once that
+                connection's transaction commits. If the journal rejects the value at that point, the job's methods
+                raise `OperationRefusedError`.
 
         Raises:
             InvalidOperationError: The operation does not match the handler's annotation.
             IdentityConflictError: The `id` belongs to a different operation.
-            ValueError: The handler is retired, or `delay` is negative or has no time zone.
+            ValueError: `journal retire` has removed the handler, or `delay` is negative or has no time zone.
         """
         return self._submit([(id, operation)], delay, connection)[0]
 
@@ -186,7 +188,7 @@ class Handler(Generic[Operation, Returned, Result]):
         return [self._job(op_id, None, by_id[op_id]) for op_id, _ in items]
 
     def job(self, id: str | UUID) -> Job[Result]:
-        """Return the job with an `id` in the stream's current epoch, without checking that it exists."""
+        """Return the `Job` that was submitted with this `id`, without checking that it exists."""
         return self._job(check_name(id, "op_id", OP_ID_BYTES_MAX), None)
 
     def _job(self, op_id: str, epoch: int | None, outbox_id: int = 0) -> Job[Result]:
@@ -209,11 +211,13 @@ def _check_items(pairs: Any) -> list[Item]:
 
 
 class Job(Generic[Result]):
-    """One handler applied to one operation. Each method raises `JobNotFoundError` if there is no such job.
+    """A submitted job, which you can inspect, wait for, send values to, retry or cancel.
+
+    `Handler.submit` and `Handler.job` return it. Each method raises `JobNotFoundError` if there is no such job.
 
     Attributes:
         handler: The handler's name.
-        id: The ID with which the operation was submitted.
+        id: The ID with which the job was submitted.
     """
 
     def __init__(self, sessions: Sessions, function: Function, name: JobName, outbox_id: int = 0) -> None:
@@ -228,7 +232,10 @@ class Job(Generic[Result]):
         return f"<Job {self.id!r} of handler {self.handler!r}>"
 
     def info(self) -> JobInfo:
-        """Return the job's current state. In a handler, this is not recorded, so a replay may see another state."""
+        """Return the job's current state, such as its status and result.
+
+        Do not let it decide what a handler does. The answer is not recorded, so a replay may get another one.
+        """
         session = self._sessions.get()
         return typed_info(session.run(self._read(session)), self._function)
 
@@ -240,8 +247,8 @@ class Job(Generic[Result]):
     def result(self, timeout: Duration | None = None) -> Result:
         """Wait until a worker in any process completes the job, and return the handler's return value.
 
-        In a handler, this is a durable wait that holds no thread. It then keeps waiting while this job is parked, and
-        takes no `timeout`; use `App.wait_any` for that.
+        If another job's handler calls this, that job waits without holding a thread. It keeps waiting even while this
+        job is parked. It cannot pass a `timeout`; use `App.wait_any` for that.
 
         Raises:
             JobParkedError: The job needs an operator.
@@ -296,7 +303,15 @@ class Job(Generic[Result]):
             raise execution.park("code-changed", error) from None
 
     def deliver(self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None) -> bool:
-        """Store a value for the job's `App.wait_for(name)`, before or after that wait starts.
+        """Send the job a value, such as an approval, which its `App.wait_for(name)` returns.
+
+        You can call this from any process, before or during the wait.
+
+        Return `True` if the value is stored, or an equal one already was. Return `False` if the value is ignored:
+
+        - The job has finished.
+        - A different value was already delivered with this `name` and `id`.
+        - There is no `id`, and a wait of this name has already timed out.
 
         Args:
             name: The name of the wait.
@@ -304,12 +319,8 @@ class Job(Generic[Result]):
             id: Identifies the value, such as the ID of a webhook's event. Values with different IDs queue up, and each
                 `wait_for` takes the next. A repeated ID adds nothing. Without an ID, only the first value of a name
                 counts, so a job that waits in a loop needs IDs.
-            connection: Makes the delivery part of this connection's transaction, as in `Handler.submit`. The answer is
-                then always true.
-
-        Returns:
-            `False` if another value came first under the same ID, or if the job has finished. Without an ID, also if
-            a wait of this name has timed out.
+            connection: Makes the delivery part of this connection's transaction, as in `Handler.submit`. The call then
+                always returns `True`.
 
         Raises:
             TypeError: The value cannot be stored.
@@ -344,12 +355,13 @@ class Job(Generic[Result]):
         return [] if execution is not None and execution.is_dry else [entry]
 
     def retry(self, *, accept_changes: bool = False) -> bool:
-        """Make a parked job due, with fresh retry budgets. Return `False` if it is not parked.
+        """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
 
-        This never repeats an uncertain or permanently failed effect. Use `Journal.resolve` for those.
+        Its attempts are counted from zero again. This never repeats an uncertain or permanently failed effect. Use
+        `journal resolve` for those.
 
-        With `accept_changes`, a job that is parked as `diverged` need no longer call the effects that it has recorded
-        so far. Check first that the new path may follow those effects.
+        Pass `accept_changes=True` to let a job whose replay took another path continue on that path. Earlier effects
+        are not undone, so check that this is safe.
         """
         return self._change(partial(_retry, accept_changes))
 
@@ -359,12 +371,12 @@ class Job(Generic[Result]):
         return await self._change_async(partial(_retry, accept_changes))
 
     def cancel(self, reason: str = "", *, children: bool = False) -> bool:
-        """Prevent any further effect of the job from starting. Return `False` if there was nothing to cancel.
+        """Stop the job from starting any more effects. Return `False` if there was nothing to cancel.
 
-        A running effect finishes and is recorded, and workers still reconcile an open intent.
+        Nothing is undone. A running effect finishes and is recorded, and workers still look up an interrupted one.
 
-        With `children`, all unfinished descendants are cancelled too before the call returns, even if this job has
-        finished. If the process dies meanwhile, a worker cancels the rest.
+        With `children=True`, the jobs that this job submitted are cancelled too, and so are theirs. That works even if
+        this job has finished. If the process dies before the call returns, a worker cancels the rest.
         """
         return self._change(partial(_cancel, reason, children))
 

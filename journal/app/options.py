@@ -41,7 +41,7 @@ class Limit:
         """Return a form of this limit that counts separately for each value of a function, such as each customer.
 
         For an effect or step, the function takes any of its arguments by name, like `key=`. For a handler, it takes the
-        operation. Equal values share a count, also between different functions.
+        submitted value. Equal results share a count, also between different functions.
 
         Raises:
             TypeError: `function` is not a plain function.
