@@ -39,7 +39,10 @@ class Rejected(httpx.HTTPStatusError):
 
 
 def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
-    """Send a copy of `request` with the effect's `Idempotency-Key`, and return the response if its status is 2xx.
+    """Send an HTTP request from inside an effect, and return the response if its status is 2xx.
+
+    It sends a copy of `request` with the effect's `Idempotency-Key` header. Its exceptions tell the journal whether a
+    failed request is safe to repeat.
 
     Redirects are not followed. The client's transport or authentication may send the request again only after a
     refusal, such as a 401.

@@ -92,11 +92,11 @@ class OpenTelemetryLogger:
         )
 
     def trace_jobs(self, app: App, *, sample_rate: float = 1) -> None:
-        """Record one trace for each operation, across processes and restarts. The app must use this logger.
+        """Record one trace for each submitted job, across processes and restarts. The app must use this logger.
 
-        The trace has a `journal.submit` span, which links to the caller's span, and a `journal.job` span for each
-        execution. The trace ID is derived from the journal's ID and the operation's position, so the trace has no root
-        span.
+        The trace has a `journal.submit` span, which links to the caller's span, and a `journal.job` span for each run
+        of the handler. Handlers that share a submission share its trace. The trace has no root span, because each
+        process computes its ID from the journal.
 
         Args:
             app: The app.

@@ -28,9 +28,10 @@ _platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_locks.c
 
 
 def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message) -> str:
-    """Send a message to its only recipient, and return its `Message-ID`.
+    """Send an email to one address from inside an effect, and return its `Message-ID`.
 
-    The `Message-ID` is the same in every attempt of the effect. It replaces any other in the copy that is sent.
+    Its exceptions tell the journal whether a failed message is safe to send again. The `Message-ID` is the same in
+    every attempt of the effect. It replaces any other in the copy that is sent.
 
     Args:
         connection: A function that connects, logs in if necessary, and returns the connection, which is closed

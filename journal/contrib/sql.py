@@ -44,10 +44,11 @@ _in_use: Final[dict[int, object]] = {}
 
 
 def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> T:
-    """Call `function` and store its result under the effect's key, or return the result that is already stored.
+    """Change your own database exactly once from inside an effect, and return the result of `function`.
 
-    Declare the effect with `idempotent=True`. The changes that `function` makes on `connection` are then committed
-    exactly once, even if a process dies or two attempts overlap.
+    Declare the effect with `idempotent=True`. `function` makes its changes on `connection`, and its result is stored
+    with the effect's key in the same transaction. If a process dies or two attempts overlap, the later attempt returns
+    that result instead of calling `function`.
 
     If the effect has begun a transaction on `connection`, the call is part of it, and the effect must commit it before
     it returns. If no transaction is in progress, the call begins and commits one.
@@ -91,7 +92,7 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
 
 
 def install(connection: Any) -> None:
-    """Create the table `journal_once` unless it exists. Several processes may do so at once.
+    """Create the table `journal_once`, which `once` needs, unless it exists. Several processes may do so at once.
 
     Like `once`, this is part of the transaction in progress, or commits by itself if there is none.
     """

@@ -23,7 +23,7 @@ _QUERIED: Final = "`reconcile` queried a recipient that had the delivery"
 
 
 class State(msgspec.Struct, frozen=True):
-    """The state of the journal and the recipients, indexed by effect key.
+    """Internal to `crash_points`: what the journal recorded and the fake providers received, by effect key.
 
     Attributes:
         deliveries: One count for each recipient key that maps to the effect, highest first. The recipient keys are
@@ -47,7 +47,7 @@ class State(msgspec.Struct, frozen=True):
     delayed: JobInfo | None
 
     def matches(self, other: State) -> bool:
-        """Compare the outcomes of two states, ignoring unsuccessful retries."""
+        """Return whether two test runs ended with the same deliveries and outcomes. Failed retries do not count."""
         return (self.deliveries, self.phases, self.stops) == (other.deliveries, other.phases, other.stops)
 
     def count(self, key: Any) -> int:
@@ -55,15 +55,23 @@ class State(msgspec.Struct, frozen=True):
         return sum(self.deliveries.get(key, []))
 
     def is_delivered(self, key: Any, ideal: State) -> bool:
-        """Return whether an effect was delivered at least once, and at least as often as in `ideal`.
+        """Return whether an effect reached its provider, and at least as often as in `ideal`, the run without faults.
 
-        A delivery in `ideal` that maps to no effect could belong to this effect, so it is required too.
+        A delivery in `ideal` that matches no effect's key could belong to this effect, so it is required too.
         """
         keys = {key, *(ideal.deliveries.keys() - ideal.phases.keys())}
         return all(self.count(each) >= (ideal.count(each) or 1) for each in keys)
 
     def phase(self, key: Any, ideal: State) -> str | None:
-        """Return an effect's phase, or "rejected" for a permanent failure that does not stop the service."""
+        """Return the status that the journal recorded for an effect, such as "accepted" or "failed", or `None`.
+
+        The result is "rejected" instead of "failed" if the failure is no problem for the test. That requires all of
+        these:
+
+        - The effect never reached the provider.
+        - It did not stop `recover`.
+        - It does not succeed in `ideal`, the run without crashes or faults, either.
+        """
         phase = self.phases.get(key)
         is_rejected = phase == "failed" and key not in {*self.stops, *self.deliveries}
         return "rejected" if is_rejected and ideal.phases.get(key) != "accepted" else phase
@@ -81,7 +89,10 @@ class State(msgspec.Struct, frozen=True):
 
 
 def baseline_violations(*, ideal: State, baseline: State) -> Iterator[tuple[str, Violation]]:
-    """Yield the category and details of each violation that occurs without a crash."""
+    """Yield `(category, Violation)` for each problem that the service under test has even without a crash.
+
+    `baseline` is the result of a run with the errors from `fail_next`, and `ideal` of one without them.
+    """
     for key in dict.fromkeys([*baseline.phases, *baseline.deliveries, *ideal.deliveries, *baseline.faulted]):
         is_recorded = key in baseline.phases
         phase = baseline.phase(key, ideal)
@@ -107,7 +118,10 @@ def baseline_violations(*, ideal: State, baseline: State) -> Iterator[tuple[str,
 def crash_violations(
     *, ideal: State, baseline: State, crashed: State, recovered: State, point: str, number: int
 ) -> Iterator[tuple[str, Violation]]:
-    """Yield the category and details of each violation caused by one crash."""
+    """Yield `(category, Violation)` for each problem that one crash caused, such as a duplicated effect.
+
+    The module's docstring describes the four states that are compared.
+    """
     # An effect that is also uncertain in the baseline cannot explain a difference from the baseline.
     blocked_by = tuple(
         key for key, phase in recovered.phases.items() if phase == "uncertain" != baseline.phases.get(key)

@@ -53,15 +53,16 @@ class ManualClock:
 
 
 def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | float | None = None) -> None:
-    """Call `app.recover()` and move the app's clock to the next due time, until no job is waiting for a time.
+    """Run an app's jobs in a test without waiting, by moving its `ManualClock` past each wait.
 
-    This skips ahead through the sleeps, delays, rate limits, retries, grace periods and timeouts of all jobs.
+    It calls `app.recover()` and moves the clock to the next due time, until no job is waiting for a time. This skips
+    the sleeps, delays, rate limits, retries, grace periods and timeouts of all jobs.
 
     Args:
         app: The app, whose `clock` option must be `clock`.
         clock: The clock to move.
-        until: A `datetime` with a time zone, or a duration from now. The clock then also stops at every tick of every
-            schedule, and ends at this time.
+        until: A `datetime` with a time zone, or a duration from now, at which the clock ends. Schedules run only if you
+            pass it.
 
     Raises:
         RuntimeError: `until` is not given, and 1,000 moves of the clock have not reduced the unfinished jobs.

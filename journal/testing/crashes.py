@@ -26,17 +26,20 @@ def crash_points(
     timeout: Duration = 60.0,
     key_of: Callable[[Any], Any] | None = None,
 ) -> CrashReport:
-    """Kill a scenario at each of its crash points, restart it, and report duplicated and lost effects.
+    """Test crash recovery: kill your service at many points, restart it, and report duplicated and lost effects.
 
-    There is a crash point at each line of your code, and before and after each commit, `run`, `reconcile` and
-    `FakeRecipient` delivery. Each point is tested in a separate trial, with a new journal and cleared recipients.
-    The scenario runs in a forked process and is killed with SIGKILL. On Windows it is pickled, with its recipients,
-    and runs in a new interpreter.
+    Call `check()` on the returned `CrashReport` to fail the test if there are any.
+
+    There is a crash point at each line of your code. There is also one before and after each commit, effect, lookup and
+    `FakeRecipient` delivery. Each point is tested separately, with a new journal and cleared recipients.
+
+    The scenario runs in a forked process and is killed with SIGKILL. On Windows it is pickled, with its recipients, and
+    runs in a new interpreter.
 
     Args:
         scenario: A function or coroutine function that runs your service once. It must open a journal at the path it
             receives, recover, do its work and return. It must use the same operation IDs and effect keys every time.
-        *recipients: The external systems whose deliveries are counted.
+        *recipients: The fake providers, such as `FakeRecipient` objects, that count how often each effect happened.
         points_max: The maximum number of crashes. If there are more crash points, lines of your code outside `run` are
             skipped first.
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
@@ -80,7 +83,7 @@ def crash_points(
 def after_crash(
     scenario: Callable[[str], object], *recipients: Recipient, number: int, timeout: Duration = 60.0
 ) -> Iterator[str]:
-    """Reproduce one crash and provide the path of the resulting journal to a `with` block.
+    """Reproduce a crash that `crash_points` reported, and give a `with` block the path of the journal that it left.
 
     Call `scenario(path)` inside the block to debug the recovery in the current process. That call schedules any
     `fail_next` faults again. If thread or task scheduling varies, the same number may identify a different crash.

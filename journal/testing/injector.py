@@ -33,12 +33,12 @@ _StoredKey = str | tuple[str | int, ...]
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """Observations from one execution of a scenario.
+    """Internal to `crash_points`: what happened during one run of the service under test.
 
     Attributes:
         crashed_at: The point at which the process was killed. If set, the other fields are empty.
-        points: For each crash point, whether it is tested with space_class, because it is at a commit, `run` or
-            `reconcile`, or inside `run`.
+        points: For each crash point, whether it has priority when `points_max` limits the test. Those at a commit,
+            `run` or `reconcile`, or inside `run`, do.
         run_count: The number of calls to `run`.
         untraced: Files that call the journal but whose lines are not crash points.
         unresolved: The key and error of each effect that could not be resolved.
@@ -56,10 +56,13 @@ class Trace(msgspec.Struct, frozen=True):
 
 
 class CrashInjector:
-    """Kills the current process group at a crash point.
+    """Internal to `crash_points`: kills the service under test when it reaches a chosen place in its code.
+
+    It counts the places at which a crash is possible, such as each line and each commit, as the service passes them.
+    These are the crash points.
 
     Args:
-        target: The number of the crash point, starting at 1, or `None` to count points without crashing.
+        target: The number of the point at which to kill the process group, starting at 1. With `None`, it only counts.
         report: Called with a description of the point just before the crash.
     """
 
@@ -76,7 +79,7 @@ class CrashInjector:
         self._stops: dict[_StoredKey, tuple[int, str]] = {}
 
     def start(self) -> None:
-        """Start tracing this process. Forked children are not traced."""
+        """Start counting the crash points that this process passes. Forked children are not traced."""
         _platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=self.stop)
         watch_steps(self._on_step)
         watch_log(self._on_log)
@@ -84,12 +87,12 @@ class CrashInjector:
         sys.settrace(self._on_trace)
 
     def stop(self) -> None:
-        """Stop tracing and cancel the crash."""
+        """Stop counting crash points, so that the process is no longer killed."""
         sys.settrace(None)
         self._target = None
 
     def trace(self, exit_error: str) -> Trace:
-        """Return the observations made so far."""
+        """Return a `Trace` of what the service under test has done so far."""
         return Trace(
             points=self._points,
             run_count=self._run_count,

@@ -28,9 +28,9 @@ _STEP_NAMES: Final[dict[type, str]] = {
 
 
 def watch_steps(callback: Callable[[str, object], None]) -> None:
-    """Call `callback("before", request)` and `callback("after", request)` around each request to a driver.
+    """Call `callback("before", request)` and `callback("after", request)` around each I/O action of the journal.
 
-    A driver performs the I/O that the journal's core requests, such as a commit or a call of `run`.
+    `request` describes the action, such as a commit or a call of an effect. `crash_points` uses this to crash there.
     """
     for driver in _DRIVERS:
         run = driver.run
@@ -38,12 +38,15 @@ def watch_steps(callback: Callable[[str, object], None]) -> None:
 
 
 def step_name(request: object) -> str | None:
-    """Return "commit", "run" or "reconcile", or `None` if the request changes nothing outside the process."""
+    """Name an action that `watch_steps` reported: "commit", "run" or "reconcile".
+
+    Return `None` if the action changes nothing outside the process.
+    """
     return _STEP_NAMES.get(type(request))
 
 
 def reconciled_key(request: object) -> Key | None:
-    """Return the effect's key if the request calls `reconcile`."""
+    """Return the effect's key if an action that `watch_steps` reported is a `reconcile` lookup."""
     return decode_key(request.entry.key) if isinstance(request, Reconcile) else None
 
 

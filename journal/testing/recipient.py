@@ -48,23 +48,29 @@ CREATE TABLE IF NOT EXISTS reconciling (effect TEXT);
 
 @runtime_checkable
 class Recipient(Protocol):
-    """The interface that `crash_points` requires of a recipient. `FakeRecipient` implements it.
+    """A test double for a provider, such as a mail server, that counts how often each effect reached it.
 
-    Scenarios run in child processes, so an implementation must store its counts in a file or a server.
+    `crash_points` reads these counts to find duplicated and lost effects. Use `FakeRecipient`, or implement this
+    interface to test against a fake of your own. Your service runs in child processes during the test, so store the
+    counts in a file or a server.
     """
 
     def deliveries(self) -> Mapping[Any, int]:
-        """Wait for requests in progress, then return the number of deliveries per key."""
+        """Return how often the provider has performed each effect, by key. Wait for requests in progress first."""
 
     def clear(self) -> None:
-        """Reset all counts. Requests in progress must not be counted afterwards."""
+        """Reset all counts before the next crash is tested. Requests in progress must not be counted afterwards."""
 
 
 class FakeRecipient:
-    """A fake external system that counts deliveries in a SQLite file. Threads and processes can share it.
+    """A fake provider for tests, which counts how often each effect was performed.
 
-    If the sender is killed during `deliver`, the request stays in transit and `find` does not see it. It arrives as late
-    as possible: with the next request for the same key, or just before `crash_points` counts the deliveries.
+    Call `deliver` from your effect and `find` from its `reconcile` lookup, and then check `deliveries()`. The counts
+    are in a SQLite file, so threads and processes can share them.
+
+    It also simulates late requests. If the sender is killed during `deliver`, the request stays in transit and `find`
+    does not see it. It arrives with the next request for the same key, or just before `crash_points` counts the
+    deliveries.
 
     Args:
         path: The database file, created if missing. Defaults to a temporary file.
@@ -105,7 +111,7 @@ class FakeRecipient:
         self.seconds = seconds
 
     def deliver(self, key: Key) -> str:
-        """Perform a request and return its receipt, which can serve as the effect's proof.
+        """Act as the provider: count one delivery for `key`, and return a receipt for the effect to return.
 
         If `fail_next` has scheduled an error, raise that error instead.
 
@@ -183,7 +189,7 @@ class FakeRecipient:
         return [(_decode(row["key"]), row["receipt"] is not None) for row in self._list()]
 
     def deliveries(self) -> dict[Key, int]:
-        """Return the number of deliveries per key."""
+        """Return how often each key was delivered. A count above 1 is a duplicate."""
         return dict(Counter(_decode(row["key"]) for row in self._list() if row["is_done"]))
 
     def requests(self) -> dict[Key, int]:
@@ -203,7 +209,10 @@ class FakeRecipient:
 
 
 class RecipientState:
-    """The database of a `FakeRecipient`. `crash_points` uses it directly, so that its reads do not count as lookups."""
+    """Internal: the SQLite database behind a `FakeRecipient`.
+
+    `crash_points` reads it directly, so that its reads are not mistaken for the lookups of the service under test.
+    """
 
     faults_enabled: ClassVar[bool] = True
     """Set to false in a scenario's process to disable `fail_next` for all recipients."""
@@ -229,7 +238,10 @@ class RecipientState:
             return db.execute(statement, parameters).fetchall()
 
     def complete(self, db: sqlite3.Connection, request_id: int) -> int:
-        """Let a request arrive if it is still in transit. Return its receipt number, or 0 if it was rejected."""
+        """Deliver a request that was left in transit, for example because its sender was killed.
+
+        Return its receipt number, or 0 if it was rejected.
+        """
         request = db.execute("SELECT key, receipt FROM requests WHERE id = ?", (request_id,)).fetchone()
         if request is None:
             return 1  # discarded by a concurrent clear()
@@ -245,21 +257,24 @@ class RecipientState:
         return int(receipt)
 
     def complete_pending(self, db: sqlite3.Connection, encoded_key: str | None = None) -> None:
-        """Let the requests in transit arrive, for one key or for all keys."""
+        """Deliver the requests that killed senders left in transit, for one key or for all keys."""
         query = "SELECT id FROM requests WHERE receipt IS NULL AND key = coalesce(?, key) ORDER BY id"
         for (request_id,) in db.execute(query, (encoded_key,)).fetchall():
             self.complete(db, request_id)
 
     def schedule_crash(self, request: int, *, is_done: bool) -> None:
-        """Arrange to kill the caller's process group before or after a request, numbered from 1, is delivered."""
+        """Arrange to kill the service under test at its request number `request`, counting from 1.
+
+        It is killed after the delivery if `is_done` is true, and otherwise before it.
+        """
         self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, _platform.current_group(), is_done)
 
     def clear_faults(self) -> None:
-        """Discard all injected faults."""
+        """Discard the errors and crashes that were scheduled for testing."""
         self.execute("DELETE FROM faults")
 
     def faulted_keys(self) -> set[Key]:
-        """Return the keys of the requests that triggered an injected fault."""
+        """Return the keys of the requests that met an error scheduled with `fail_next`."""
         return {_decode(key) for (key,) in self.execute("SELECT key FROM faults WHERE key IS NOT NULL")}
 
     def requested_keys(self) -> list[Key]:
@@ -278,8 +293,8 @@ class RecipientState:
     def counts(self, effect_key: Callable[[Key], Key]) -> Iterator[tuple[Key, int, int]]:
         """Yield `(key, deliveries, lookups)` for each delivered key.
 
-        A lookup counts if it was made after the delivery, and either named the key or can only have come from the
-        `reconcile` of the key's effect.
+        `lookups` counts the calls of `find` that should have seen the delivery. Such a call came after the delivery. It
+        either asked for this key, or can only have come from the `reconcile` of the key's effect.
         """
         with self.transaction() as db:
             query = "SELECT key, count(*), min(lookups_before) FROM requests WHERE is_done GROUP BY key"

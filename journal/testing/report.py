@@ -23,7 +23,7 @@ _NO_RUN: Final = "no crash was injected during `run`; run an effect in the scena
 
 
 class Violation(msgspec.Struct, frozen=True):
-    """A problem with one effect after one crash.
+    """A problem that `crash_points` found with one effect after one crash, such as a duplicate.
 
     Attributes:
         point: A description of the crash point. Empty if `number` is 0.
@@ -53,14 +53,14 @@ class Violation(msgspec.Struct, frozen=True):
 
 
 class CrashReport(msgspec.Struct, frozen=True):
-    """The violations that `crash_points` found, by category. `str(report)` is a summary.
+    """The problems that `crash_points` found, by category. `check()` fails if any is serious. `str()` summarizes.
 
     Attributes:
         crash_count: The number of crashes injected.
         duplicated: Effects delivered more often than without crashes and injected faults.
         lost: Effects not fully delivered and not recorded as uncertain.
-        unsettled: Effects still in the `intent` or `failed` phase after all restarts. Excludes an effect that always
-            fails, is never delivered and does not stop `recover`.
+        unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
+            listed if it is never delivered and does not stop `recover`.
         uncertain: Effects recorded as uncertain that were not fully delivered at the time of the crash.
         overlooked: Effects recorded as uncertain although they had been delivered. `reason` is set if `reconcile`
             queried a `FakeRecipient` that had the delivery.
@@ -95,7 +95,7 @@ class CrashReport(msgspec.Struct, frozen=True):
         return "\n".join(lines)
 
     def check(self) -> None:
-        """Assert that the scenario recovered from every crash. Warn if no crash was injected during `run`.
+        """Fail the test unless the service recovered from every crash. Warn if no crash happened inside an effect.
 
         Raises:
             AssertionError: If an effect was duplicated, lost or unsettled, or if `reconcile` queried a `FakeRecipient`

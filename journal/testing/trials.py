@@ -36,14 +36,17 @@ Scenario = Callable[[str], object]
 
 
 class CodeCrash(msgspec.Struct, frozen=True):
-    """A crash at a line of user code or around a commit, `run` or `reconcile`. `CrashInjector` numbers the points."""
+    """Tells `Runner` to kill the service under test at a line of its code, or around a commit, effect or lookup.
+
+    `CrashInjector` numbers these places.
+    """
 
     point: int
     is_critical: bool
 
 
 class RequestCrash(msgspec.Struct, frozen=True):
-    """A crash just before or after a `FakeRecipient` delivers a request."""
+    """Tells `Runner` to kill the service under test just before or after a `FakeRecipient` delivers a request."""
 
     recipient: RecipientState
     request: int
@@ -55,7 +58,10 @@ Crash = CodeCrash | RequestCrash
 
 
 class Runner(msgspec.Struct, frozen=True):
-    """Runs one scenario in child processes and observes the results. See `crash_points` for the fields."""
+    """Internal to `crash_points`: runs the service under test in child processes, and reads the results.
+
+    The fields are the arguments of `crash_points`.
+    """
 
     scenario: Scenario
     recipients: Sequence[Recipient]
@@ -76,16 +82,16 @@ class Runner(msgspec.Struct, frozen=True):
 
     @property
     def fakes(self) -> list[RecipientState]:
-        """The state of each `FakeRecipient`."""
+        """The database of each `FakeRecipient` in the test."""
         return [state for state in map(fake_state, self.recipients) if state]
 
     def effect_key(self, recipient_key: Any) -> Any:
-        """Convert a recipient's key to an effect key."""
+        """Return the key of the effect that a fake provider knows as `recipient_key`, by applying `key_of`."""
         return self.key_of(recipient_key) if self.key_of else recipient_key
 
     @contextlib.contextmanager
     def trial(self) -> Iterator[str]:
-        """Clear the recipients and provide a temporary path for a new journal."""
+        """Prepare to test one crash: reset the fake providers, and provide a temporary path for a new journal."""
         for recipient in self.recipients:
             recipient.clear()
         try:
@@ -96,7 +102,7 @@ class Runner(msgspec.Struct, frozen=True):
                 fake.clear_faults()
 
     def start(self, path: str, crash: Crash | None = None, *, context: str = "without a crash") -> Trace:
-        """Execute the scenario once. `context` describes this execution in error messages.
+        """Run the service under test once, in a child process. `context` describes this run in error messages.
 
         Raises:
             RuntimeError: If the scenario fails or times out. It may call `sys.exit` with an error only while an effect
@@ -142,7 +148,7 @@ class Runner(msgspec.Struct, frozen=True):
         return self.observe(path, trace), is_stable
 
     def observe(self, path: str, trace: Trace) -> State:
-        """Read the journal and the recipients. Requests in transit are not counted."""
+        """Return what the journal has recorded and the fake providers have received, without requests in transit."""
         deliveries: dict[Any, list[int]] = {}
         lookups: Counter[Any] = Counter()
         for recipient in self.recipients:

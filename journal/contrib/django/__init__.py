@@ -34,13 +34,15 @@ R = TypeVar("R")
 
 @functools.cache
 def get_app() -> App:
-    """Return the project's app. It closes obsolete database connections around each job and background lookup.
+    """Return the Django project's `App`, on which you declare handlers and effects.
 
     `settings.JOURNAL` is a dictionary. `LOCATION` is the journal's location. The optional `OPTIONS` are passed to
     `App`. For the optional `OUTBOX`, see `submit`.
 
     Under `manage.py test` and pytest-django, the app uses a journal in memory that is emptied after each test, and its
     `concurrency` is 1. `App.override` takes precedence.
+
+    The app closes obsolete database connections around each job and background lookup.
 
     Raises:
         ImproperlyConfigured: The setting is missing, or has a missing or unknown key.
@@ -64,12 +66,15 @@ def submit(
     delay: float | timedelta | datetime | None = None,
     using: str = "default",
 ) -> Job[R]:
-    """Submit an operation if the transaction on the database `using` commits, or at once outside a transaction.
+    """Submit a job only if the current Django transaction commits. Outside a transaction, submit it at once.
 
-    If the journal and that database are both on PostgreSQL, the operation is part of the transaction. The journal must
-    then be in that same database; if it is not, set `OUTBOX` to false in `settings.JOURNAL`. In all other cases the
-    operation is submitted after the commit, and a crash in between loses it. The returned job does not exist before the
-    commit. `id` and `delay` are as for `Handler.submit`.
+    `using` is the alias of the database. `id` and `delay` are as for `Handler.submit`. The returned job does not exist
+    before the commit.
+
+    If the journal and that database are both on PostgreSQL, the job is stored as part of the transaction. The journal
+    must then be in that same database. If it is not, set `OUTBOX` to false in `settings.JOURNAL`.
+
+    In all other cases, the job is submitted just after the commit, and a crash in between loses it.
 
     Raises:
         InvalidOperationError: The operation cannot be stored. This is raised by the call, and not after the commit.

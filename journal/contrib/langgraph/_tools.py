@@ -39,7 +39,7 @@ def at_most_once(
     exclude: Collection[str] = (),
     **options: Any,
 ) -> Callable[[Callable[P, R]], Effect[P, R]]:
-    """Declare a tool's function, plain or async, as an effect. Put this decorator below `@tool`.
+    """Make a LangGraph tool an effect, so that a resumed graph does not repeat it. Put this decorator below `@tool`.
 
     The function may call `interrupt()` before it acts, but not afterwards: an interrupt counts as not performed.
     A `ToolException` is recorded and raised again. If the outcome is unknown, the error stops the graph even with

@@ -17,10 +17,11 @@ from journal.errors import mark_misuse
 
 
 class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
-    """A capability that records an agent's model requests as steps, and its tool calls as at-most-once effects.
+    """Makes a Pydantic AI agent resume after a crash without repeating its tool calls. Add it as a capability.
 
-    It applies to runs in an `async def` handler of `app`. Runs outside a job are not recorded. The agent needs a unique
-    name, because the capability declares the step `NAME.step` and the effect `NAME.tool`.
+    It records model requests as steps, and tool calls as effects that run at most once. It applies to runs in an
+    `async def` handler of `app`. Runs outside a job are not recorded. The agent needs a unique name, because the
+    capability declares the step `NAME.step` and the effect `NAME.tool`.
 
     Args:
         app: The app whose handlers run the agent.

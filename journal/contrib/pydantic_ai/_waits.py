@@ -69,9 +69,12 @@ class Waiter(durable_exec.ExternalEventWaiter):
 
 
 async def resolve_external_event(app: App, token: str, payload: object) -> bool:
-    """Answer the wait for which a run in a job handed out `token`. Any process with the job's handler may call this.
+    """Send an answer, such as a tool approval, to an agent that is waiting in a job.
 
-    For `HandleDeferredToolCalls`, the payload is a `DeferredToolResults` or its JSON form. The first answer counts.
+    `token` is the one that the agent handed out when it began to wait. Any process that declares the job's handler may
+    call this. The first answer counts.
+
+    For `HandleDeferredToolCalls`, the payload is a `DeferredToolResults` or its JSON form.
 
     Returns:
         `False` if a different answer, the timeout or the end of the job came first.
