@@ -40,7 +40,8 @@ def show(
 ) -> None:
     """Show the history of a job, an operation or an effect, with its tracebacks.
 
-    If an ID is also an effect key, pass `--handler` to see the job. Exits with 1 if the key is unknown or the effect was pruned.
+    If an ID is also an effect key, pass `--handler` to see the job. Exits with 1 if the key is unknown, the effect was
+    pruned or the job has expired.
     """
     with common.open_journal(path) as j:
         effect_key = common.parse_key(key)

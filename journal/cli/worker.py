@@ -67,6 +67,9 @@ def check(target: _Target, as_json: AsJson = False) -> None:
 
     No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, or if
     the journal has a handler that the code lacks.
+
+    The command opens the location given to `App(...)`. A relative path depends on the current directory, so use an
+    absolute one.
     """
     app = import_app(target)
     with handle_errors(), progress("replaying jobs", hidden=as_json) as on_progress:
