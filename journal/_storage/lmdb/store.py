@@ -71,7 +71,7 @@ class LmdbStore:
             with files.translate_errors(directory, path):
                 if not files.has_journal(directory):
                     if readonly or not create:
-                        message = "no journal found; to create one, pass create=True and omit readonly=True"
+                        message = "no journal found; check the path, or open it for writing with create=True"
                         raise FileNotFoundError(errno.ENOENT, message, directory)
                     header = Header(FORMAT_VERSION, os.urandom(16).hex(), clock())
                     create_journal(directory, first_rows(header), wait_timeout)
