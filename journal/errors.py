@@ -7,6 +7,7 @@ stores their values in `args` so that it can be pickled. Misuse of the API raise
 from __future__ import annotations
 
 import re
+import time
 import traceback
 from collections.abc import Callable
 from datetime import timedelta
@@ -24,6 +25,7 @@ A `UUID` is treated as its string form.
 E = TypeVar("E", bound=BaseException)
 
 _MISUSE: Final = "_journal_misuse"
+_ESCAPED_AT: Final = "_journal_escaped_at"
 _LIBRARY_DIRECTORY: Final = __file__.removesuffix("errors.py")
 _CHAINED_ERRORS_MAX: Final = 20
 
@@ -35,7 +37,8 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
     """Raise this from an effect or its `reconcile` lookup to report that the effect certainly did not happen.
 
     The effect may then run again, so raise it only with evidence, such as a refused connection. A timeout is not
-    evidence. An operator can also pass an instance to `Journal.resolve`. `why` is the first argument as a string.
+    evidence, and nor is a `NotPerformed` that comes out of another effect or step that the function calls.
+    An operator can also pass an instance to `Journal.resolve`. `why` is the first argument as a string.
     """
 
     def __init__(self, *why: object) -> None:
@@ -766,6 +769,31 @@ def mark_misuse(error: E) -> E:
 def is_misuse(error: BaseException) -> bool:
     """Return whether `mark_misuse` was called for an exception."""
     return _MISUSE in vars(error)
+
+
+def mark_escaped(error: E) -> E:
+    """Note that a call of an effect or step is raising an exception to its caller, and return the exception."""
+    vars(error)[_ESCAPED_AT] = time.perf_counter()
+    return error
+
+
+def unmark_if_older(error: BaseException, started: float) -> None:
+    """Undo a `mark_escaped` from before `started`, by `time.perf_counter`. An exception object can be raised again."""
+    if vars(error).get(_ESCAPED_AT, started) < started:
+        vars(error).pop(_ESCAPED_AT, None)
+
+
+def is_nested(error: BaseException) -> bool:
+    """Return whether an exception from `run` or `reconcile` came out of an effect or step that the function called.
+
+    It then proves nothing about the outer effect, which may have acted before that call.
+    """
+    return _ESCAPED_AT in vars(error)
+
+
+def is_negative_answer(error: BaseException) -> bool:
+    """Return whether an exception from `reconcile` reports that the effect did not happen."""
+    return isinstance(error, NotPerformed) and not isinstance(error, RetryAfter) and not is_nested(error)
 
 
 _ASSIGNMENT: Final = r"""(?:\\?["'])?[ ]?[=:][ ]*+"""

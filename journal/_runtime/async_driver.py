@@ -24,7 +24,7 @@ from journal._runtime.handle import Handle
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import POLL_SECONDS, LoopWakeup, ThreadCall, call_on_loop, discard_result
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import JournalClosedError, JournalError
+from journal.errors import JournalClosedError, JournalError, mark_escaped, unmark_if_older
 
 T = TypeVar("T")
 
@@ -215,7 +215,7 @@ class AsyncDriver(Driver, kw_only=True):
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]  # the generator's T
         except (CallbackError, CallbackExit) as wrapper:
-            original = wrapper.error
+            original = mark_escaped(wrapper.error)
         finally:
             for lease in self.leases:
                 if not lease.is_released:
@@ -318,6 +318,7 @@ class AsyncDriver(Driver, kw_only=True):
         in_thread: Callable[[Any], Awaitable[Any]],
     ) -> Any:
         """Await a coroutine function. Call a plain one in a thread, and await its result if that is awaitable."""
+        started = time.perf_counter()
         token = current_scope.set(scope := self.scope(request))
         try:
             if is_coroutine_function(function):
@@ -327,6 +328,9 @@ class AsyncDriver(Driver, kw_only=True):
             if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
                 scope.attempt.confirm()
             return value
+        except Exception as error:
+            unmark_if_older(error, started)
+            raise
         except GeneratorExit as error:
             if not self.commits.loop.is_running():  # The garbage collector is closing this coroutine.
                 token = current_scope.set(current_scope.get())

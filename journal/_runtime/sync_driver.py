@@ -16,7 +16,7 @@ from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import POLL_SECONDS, ThreadCall, Wakeup
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import EffectInFlightError
+from journal.errors import EffectInFlightError, mark_escaped, unmark_if_older
 
 T = TypeVar("T")
 
@@ -76,7 +76,7 @@ class SyncDriver(Driver):
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]  # the generator's T
         except (CallbackError, CallbackExit) as wrapper:
-            original = wrapper.error
+            original = mark_escaped(wrapper.error)
         finally:
             steps.close()
             for lease in self.leases:
@@ -141,12 +141,16 @@ class SyncDriver(Driver):
     def _call(
         self, request: Run | requests.Reconcile | requests.Callback, function: Callable[..., Any], *arguments: Any
     ) -> Any:
+        started = time.perf_counter()
         token = current_scope.set(scope := self.scope(request))
         try:
             value = function(*arguments)
             if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
                 scope.attempt.confirm()
             return value
+        except Exception as error:
+            unmark_if_older(error, started)
+            raise
         except GeneratorExit as error:
             raise CallbackExit(error) from error
         finally:

@@ -19,7 +19,7 @@ from journal._core.jobs.replay import Turn
 from journal._core.requests import Steps, Suspended
 from journal.app.functions import mark_async
 from journal.app.session import Session, Sessions
-from journal.errors import mark_misuse
+from journal.errors import mark_escaped, mark_misuse
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -188,8 +188,12 @@ def call(sessions: Sessions, in_job: JobBuild, direct: DirectBuild) -> Any:
     """Run an effect or step in this thread."""
     if scope := job_scope(sessions):
         return scope.call(in_job)
-    session = sessions.get()
-    return session.run(direct(session))
+    try:
+        session = sessions.get()
+        return session.run(direct(session))
+    except Exception as error:
+        mark_escaped(error)
+        raise
 
 
 def call_async(sessions: Sessions, name: str, in_job: JobBuild, direct: DirectBuild) -> Coroutine[Any, Any, Any]:
@@ -200,8 +204,12 @@ def call_async(sessions: Sessions, name: str, in_job: JobBuild, direct: DirectBu
 
 
 async def _call_directly(sessions: Sessions, direct: DirectBuild) -> Any:
-    session = await sessions.get_async()
-    return await session.runtime.driver().run_detached(direct(session))
+    try:
+        session = await sessions.get_async()
+        return await session.runtime.driver().run_detached(direct(session))
+    except Exception as error:
+        mark_escaped(error)
+        raise
 
 
 def track(scope: JobScope, name: str, coroutine: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:

@@ -87,8 +87,9 @@ from journal.errors import (
     JournalUnavailableError,
     Key,
     NotPerformed,
-    RetryAfter,
     error_text,
+    is_negative_answer,
+    is_nested,
 )
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide
@@ -433,8 +434,9 @@ class EffectCall(msgspec.Struct):
 
     def _run_failed(self, started: Row, error: Exception) -> Steps[Row]:
         declared = self.supervisor.classify(error) if self.supervisor else None
-        if declared or self.guarantee is IDEMPOTENT or isinstance(error, NotPerformed):
-            return (yield from self._fail(started, error, declared))
+        is_absent = declared is not None or (isinstance(error, NotPerformed) and not is_nested(error))
+        if is_absent or self.guarantee is IDEMPOTENT:
+            return (yield from self._fail(started, error, declared, is_absent=is_absent))
         return (yield from self._give_up(started, "run-failed", error))
 
     def start_with(self, outcome: Write) -> Steps[Any]:
@@ -477,8 +479,7 @@ class EffectCall(msgspec.Struct):
             return entry.phase is CLEARED
         return not entry.may_have_happened or self._is_repeatable(entry)
 
-    def _fail(self, started: Row, error: Exception, declared: str | None) -> Steps[Row]:
-        is_absent = declared is not None or isinstance(error, NotPerformed)
+    def _fail(self, started: Row, error: Exception, declared: str | None, *, is_absent: bool) -> Steps[Row]:
         text = error_text(error, self.ctx.redact)
         outcome = None
         try:
@@ -600,7 +601,7 @@ class EffectCall(msgspec.Struct):
                 answer = (yield from self.supervisor.look_up(request)) if self.supervisor else (yield request)
                 _check_answer(answer)
             except Exception as error:  # noqa: BLE001 - chained
-                if not isinstance(error, NotPerformed) or isinstance(error, RetryAfter):
+                if not is_negative_answer(error):
                     reason = "reconcile-timeout" if isinstance(error, DeadlineError) else "reconcile-failed"
                     yield from self._stay_open(state, reason, error)
                     return None

@@ -330,7 +330,7 @@ class JobCall(AppCall):
             with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
                 answer = yield from self.ask(request)
         except errors.NotPerformed as error:
-            if not isinstance(error, errors.RetryAfter):
+            if errors.is_negative_answer(error):
                 self._check_negative_answer(asked_at)
             raise
         if answer is None:

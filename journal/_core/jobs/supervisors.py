@@ -16,7 +16,7 @@ from journal._core.jobs.permits import Permit
 from journal._core.requests import Reconcile, Steps
 from journal._records import IDEMPOTENT, CallRecord, EffectEntry
 from journal._store import Row, Write
-from journal.errors import EffectUncertainError, NotPerformed, RetryAfter
+from journal.errors import EffectUncertainError, NotPerformed, RetryAfter, is_negative_answer, is_nested
 from recovery.retry import Retry
 
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
@@ -59,10 +59,10 @@ class AppCall(ABC):
     def classify(self, error: Exception) -> str | None:
         """Return the reason under which an exception from the function is recorded, if it was declared."""
         self.failure = Failure(error)
+        if isinstance(error, RunTimeoutError) or is_nested(error):
+            return None
         if is_permanent(self.policy, error):
             return "permanent"
-        if isinstance(error, RunTimeoutError):
-            return None
         return "not-performed" if isinstance(error, (NotPerformed, *self.policy.not_performed)) else None
 
     @abstractmethod
@@ -88,7 +88,7 @@ class AppCall(ABC):
         try:
             return (yield request)
         except Exception as error:
-            if isinstance(error, RetryAfter) or not isinstance(error, NotPerformed):
+            if not is_negative_answer(error):
                 self.failure = Failure(error, is_lookup=True)
             raise
 

@@ -1,11 +1,14 @@
 """Failed attempts, exhausted retries and misuse."""
 
+import asyncio
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import pytest
 
-from journal import App, EffectFailedError, EffectUnresolvedError, JobInfo, NotPerformed, Retry
+from journal import App, EffectFailedError, EffectUnresolvedError, JobInfo, NotPerformed, Retry, RetryAfter
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
 
@@ -248,3 +251,53 @@ def test_job_scope_keeps_the_keys_of_jobs_apart(site: Site, app: App) -> None:
 def test_bad_option_raises_at_decoration(decorator: str, options: Any, error: type[Exception], text: str) -> None:
     with contextlib.closing(App(":memory:")) as app, pytest.raises(error, match=text):
         getattr(app, decorator)(name="work", **options)(lambda order: None)
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+@pytest.mark.parametrize("error", [NotPerformed(), RetryAfter(5), ConnectionRefusedError(), KeyError()], ids=repr)
+def test_exception_from_a_nested_call_proves_nothing(site: Site, app: App, kind: str, error: Exception) -> None:
+    refuse = Stub(error)
+    declare: Any = partial(app.effect, idempotent=True) if kind == "effect" else app.step
+    notify = declare(name="notify", key=lambda: 1)(lambda: refuse())
+
+    @app.effect(not_performed=ConnectionRefusedError, permanent=KeyError)
+    def charge() -> None:
+        site.done.append("charge")
+        with ThreadPoolExecutor() as pool:  # Its threads do not inherit the context.
+            pool.submit(notify).result()
+
+    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (("parked", "uncertain"), ["charge"])
+
+
+def test_exception_from_a_nested_async_effect_proves_nothing(site: Site, app: App) -> None:
+    @app.effect(key=lambda: 1)
+    async def notify() -> None:
+        raise NotPerformed
+
+    @app.effect(key=lambda: 1)
+    async def charge() -> None:
+        await notify()
+
+    with pytest.raises(EffectUnresolvedError, match="run-failed"):
+        asyncio.run(charge())
+
+
+def test_exception_from_a_step_in_a_lookup_is_a_failed_lookup(site: Site, app: App) -> None:
+    send, refuse = Stub(TimeoutError()), Stub(NotPerformed())
+    charge = app.effect(name="charge", retry=TWICE)(lambda: send())
+    charge.reconcile(lambda: app.journal.step("log in", lambda: refuse()))
+    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    site.run()
+    assert (status(job), send.count) == (("parked", "retries-exhausted"), 1)
+
+
+def test_exception_object_that_is_raised_again_still_proves_that_nothing_happened(app: App) -> None:
+    refusal = NotPerformed()
+    send = Stub(refusal, refusal, "sent")
+    charge = app.effect(name="charge", key=lambda: 1)(lambda: send())
+    for _ in range(2):
+        with pytest.raises(NotPerformed):
+            charge()
+    assert charge() == "sent"
