@@ -297,7 +297,8 @@ class JobRecord(Stored, frozen=True, tag=7):
         accepted: Replays need not reach the calls that started at or before this position.
         has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
-        root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent.
+        root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent. It is -1 if the
+            job or that ancestor is a tick or an outbox entry from before the confirmation of a restore.
         cancels_children: Whether the job's descendants still have to be cancelled.
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
@@ -440,7 +441,7 @@ class EventRecord(Stored, frozen=True, tag=9):
 
 
 class SubmissionRecord(Stored, frozen=True, tag=10):
-    """The delay and the parent of an operation's jobs. It is committed with the operation, if there is either.
+    """The delay, parent and root of an operation's jobs. It is committed with the operation, if there is any.
 
     Attributes:
         number: The operation's place in its `submit_all`.

@@ -17,12 +17,12 @@ from journal import _job_keys as keys
 from journal._core.jobs import reading
 from journal._core.jobs.options import HandlerSpec, ScheduleSpec
 from journal._core.jobs.states import combine, supersede
-from journal._core.log import append
+from journal._core.log import append, restores
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch, sequence_of
 from journal._core.requests import Context, Log, Read, Steps
-from journal._records import OperationRecord, ScheduleRecord
+from journal._records import OperationRecord, ScheduleRecord, SubmissionRecord
 from journal._store import (
     PAGE_RECORDS,
     STREAMS,
@@ -205,9 +205,16 @@ class Ticker:
             ticks = list(islice(_due_ticks(spec, after, now), PAGE_RECORDS if spec.overlap else 1))
         moved = supersede(row, now, last_tick=ticks[-1])
         moved.guards[keys.pause_key("handler", handler.name)] = 0
+        lost_until = yield from restores.lost_until(self._ctx)
+        maybe_lost = {tick_id(tick) for tick in ticks if tick <= lost_until}
 
-        def commit(request: Write | Decision, _: list[OperationRecord]) -> Steps[Any]:
-            whole = append.extended(request, moved)
+        def commit(request: Write | Decision, operations: list[OperationRecord]) -> Steps[Any]:
+            submissions = [
+                SubmissionRecord(each.stream, each.epoch, each.op_id, each.at, root=restores.BEFORE_RESTORE)
+                for each in operations
+                if each.op_id in maybe_lost
+            ]
+            whole = append.extended(request, replace(moved, records=[*moved.records, *submissions]))
             result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
             if not isinstance(result, Conflict):
                 return result

@@ -29,5 +29,6 @@ Consider `append("orders", order, op_id="7")`:
 6. An app's retention may delete the operation. The row in `IDENTITIES` then points to one of the `tombstones`.
 
 `enqueue` puts an operation into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
-same commit, or moves the entry to `REFUSED`. `streams` derives a stream's epoch, floor and sequence from its rows.
+same commit, or moves the entry to `REFUSED`. `restores` identifies the entries that may already have had a job before a
+restore. `streams` derives a stream's epoch, floor and sequence from its rows.
 """

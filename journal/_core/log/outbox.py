@@ -19,7 +19,7 @@ from journal import _store
 from journal._codec.depth import check_json_depth
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core.log import append
+from journal._core.log import append, restores
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
@@ -114,10 +114,11 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
         if limit is None:
             limit = yield Read(_backlog)
         entries = [(row.key, entry_of(row)) for row in rows]
+        lost_until = yield from restores.lost_until(ctx)
         with contextlib.suppress(_TakenError):
             for _, group in groupby(entries, _group_of):
                 batch = list(group)
-                yield from _drain_group(ctx, hooks, batch, appended)
+                yield from _drain_group(ctx, hooks, batch, appended, lost_until)
                 done += len(batch)
     return sum(appended)
 
@@ -132,7 +133,7 @@ def _backlog(store: Any) -> int:
     return int(store.count(_store.OUTBOX))
 
 
-def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[int]) -> Steps[None]:
+def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[int], lost_until: int) -> Steps[None]:
     """Append entries in one commit if possible. Otherwise bisect them to find those that are refused.
 
     The size of each commit is added to `appended`, so it is counted even if another process takes the remaining entries.
@@ -147,15 +148,15 @@ def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[i
             yield _deleting(entries, _store.Decision(lambda reader, _: ctx.deliver(reader, first, at)))
             return
         if len({entry.op_id for _, entry in entries}) == len(entries):
-            appended.append((yield from _append(ctx, hooks, entries)))
+            appended.append((yield from _append(ctx, hooks, entries, lost_until)))
             return
     except _REFUSALS as error:
         if len(entries) == 1:
             yield from _refuse(key, first, error_text(error, ctx.redact))
             return
     half = len(entries) // 2
-    yield from _drain_group(ctx, hooks, entries[:half], appended)
-    yield from _drain_group(ctx, hooks, entries[half:], appended)
+    yield from _drain_group(ctx, hooks, entries[:half], appended, lost_until)
+    yield from _drain_group(ctx, hooks, entries[half:], appended, lost_until)
 
 
 def _refuse(key: bytes, entry: OutboxRow, reason: str) -> Steps[None]:
@@ -164,7 +165,7 @@ def _refuse(key: bytes, entry: OutboxRow, reason: str) -> Steps[None]:
     yield Log("error", "outbox_refused", {"stream": entry.stream, "op_id": entry.op_id, "error": reason})
 
 
-def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
+def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> Steps[int]:
     for _, entry in entries:  # An entry may have been inserted with SQL instead of `enqueue`.
         check_name(entry.op_id, "op_id", OP_ID_BYTES_MAX)
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
@@ -172,7 +173,11 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
     by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}
 
     def commit(request: _store.Write | _store.Decision, operations: list[OperationRecord]) -> Steps[Any]:
-        options = [record for operation in operations for record in _job_options(operation, *by_id[operation.op_id])]
+        options = [
+            record
+            for operation in operations
+            for record in _job_options(operation, *by_id[operation.op_id], lost_until)
+        ]
         return (yield _deleting(entries, append.extended(request, _store.Write(records=options))))
 
     first = entries[0][1]
@@ -183,11 +188,15 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries) -> Steps[int]:
     return appended
 
 
-def _job_options(operation: OperationRecord, number: int, entry: OutboxRow) -> Iterator[SubmissionRecord | LabelRecord]:
-    """Yield the records for the delay and the labels with which `Handler.submit` has enqueued an operation."""
+def _job_options(
+    operation: OperationRecord, number: int, entry: OutboxRow, lost_until: int
+) -> Iterator[SubmissionRecord | LabelRecord]:
+    """Yield the records for an entry's delay and labels, and for its job if that may have run before a restore."""
     identity = (operation.stream, operation.epoch, operation.op_id)
-    if entry.not_before > operation.at:
-        yield SubmissionRecord(*identity, at=operation.at, not_before=entry.not_before)
+    not_before = entry.not_before if entry.not_before > operation.at else 0
+    root = restores.BEFORE_RESTORE if entry.at <= lost_until else 0
+    if not_before or root:
+        yield SubmissionRecord(*identity, at=operation.at, not_before=not_before, root=root)
     if entry.labels:
         yield LabelRecord(entry.handler, *identity, at=operation.at, number=number, labels=entry.labels)
 

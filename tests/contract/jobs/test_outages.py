@@ -59,6 +59,27 @@ def test_job_and_its_child_look_up_the_effects_that_a_restore_has_lost(
 
 
 @pytest.mark.lmdb
+def test_lost_tick_and_its_child_look_up_their_effects_after_the_confirmation(
+    site: Site, app: App, tmp_path: Path
+) -> None:
+    find = Stub("found", "found")
+    charge = site.effect("charge")
+    charge.reconcile(lambda: find())
+    child = app.handler(name="child")(lambda _: charge())
+    app.schedule(3600, name="bill")(lambda at: [charge(), child.submit(1, id=str(at)).id])
+    site.recover()
+    app.journal.backup(tmp_path / "backup")
+    site.run(until=3600)
+
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    site.run(until=60)
+    assert (len(site.done), find.count) == (2, 2)
+    site.run(until=3600)
+    assert (len(site.done), find.count) == (4, 2)
+
+
+@pytest.mark.lmdb
 @pytest.mark.parametrize("answer", [None, NotPerformed()])
 @pytest.mark.parametrize("before", ["nothing", "failure", "open"])
 def test_negative_answer_counts_from_the_grace_period_after_the_restore(

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from journal import JobNotFoundError
+from journal.cli.postgres import mark_restored
 from tests.support.postgres import connect
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -68,3 +69,17 @@ def test_enqueueing_for_a_retired_handler_is_refused(cluster: Site) -> None:
     cluster.admin.retire("work", **BY)
     with connect(cluster.location) as connection, pytest.raises(ValueError, match="is retired"):
         work.submit(1, id="a", connection=connection)
+
+
+def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(cluster: Site) -> None:
+    mark_restored(cluster.location)
+    charge = cluster.effect("charge")
+    charge.reconcile(lambda: "found")
+    pay = cluster.app.handler(name="pay")(lambda _: charge())
+    with connect(cluster.location) as connection:
+        old = pay.submit(1, id="old", connection=connection)
+        cluster.app.journal.confirm_restored()
+        cluster.clock.advance(1)
+        new = pay.submit(2, id="new", connection=connection)
+    cluster.recover()
+    assert (old.result(0), new.result(0), cluster.done) == ("found", None, ["charge"])

@@ -186,8 +186,7 @@ class Client:
         while self.is_submitting and self._next_tick <= time.time():
             at = datetime.fromtimestamp(self._next_tick, UTC)
             name = service.tick_id(at)
-            job = self.jobs[name] = Expectation("tick", name, {f"{name}/charge": None}, self._next_tick)
-            self._requests.append((job, partial(self._service.handlers["tick"].submit, at, id=name)))
+            self.jobs[name] = Expectation("tick", name, {f"{name}/charge": None}, self._next_tick)
             self._next_tick += 1
 
     def _poll(self) -> None:
@@ -250,9 +249,11 @@ class Client:
     def repeat_requests(self, safe: set[str]) -> None:
         """After a failover, repeat all that was asked for the jobs whose IDs are not in `safe`. Hold `lock`."""
         self._expect_ticks()
-        for job, request in self._requests:
+        for job in self.jobs.values():
             if job.id not in safe:
                 job.status, job.is_rewound = None, True
+        for job, request in self._requests:
+            if job.id not in safe:
                 with contextlib.suppress(JobNotFoundError):  # It has expired.
                     patiently(request)
 
