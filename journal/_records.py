@@ -489,7 +489,7 @@ class ScheduleRecord(Stored, frozen=True, tag=13):
 
     Attributes:
         when: The cron expression, or the interval in seconds, of the app that last saved a different one.
-        since: When that happened.
+        since: The time after which it has ticks.
         last_tick: The time of the latest tick that was created or skipped, or 0.
     """
 

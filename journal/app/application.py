@@ -443,7 +443,8 @@ class App:
         stream is `schedule/<name>`.
 
         A new or changed schedule starts when the new code first opens the journal for writing, for example to start a
-        worker. Earlier ticks do not run.
+        worker. Earlier ticks do not run, unless a missed tick matches both the old and the new `when`. The changed
+        schedule then starts with that tick.
 
         Daylight saving time follows the rules of Debian's cron. If a day repeats a fixed local time, the job runs only
         the first time. If a day skips that time, the job runs at the end of the gap.
@@ -463,6 +464,7 @@ class App:
         """
         options = {
             "schedule": check_schedule(when, timezone, missed, overlap),
+            "start": "end",  # The stream already has ticks if the schedule was retired.
             "limits": self._handler_limits(limit),
             "retry": check_retry(retry),
         }

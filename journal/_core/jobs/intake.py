@@ -11,7 +11,7 @@ import msgspec
 
 from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import check_name
-from journal._core.jobs import reading, topics
+from journal._core.jobs import reading, schedules, topics
 from journal._core.jobs.limits import counts_for
 from journal._core.jobs.options import Debounce, HandlerSpec
 from journal._core.jobs.pauses import replace_pause
@@ -109,7 +109,8 @@ def _save_handler(reader: Reader, handler: HandlerSpec, start: int, at: int) -> 
         (reading.handler_cursor_key(name), store.encode(CursorRow(start, handler.stream, at))),
     ]
     if retirement:
-        return [Write(rows=rows), replace_pause(retirement, records.PauseRecord("handler", name, at))]
+        resumed = replace_pause(retirement, records.PauseRecord("handler", name, at))
+        return [Write(rows=rows), resumed, *schedules.skip_until(reader, name, at)]
     return [Write(rows=rows)]
 
 

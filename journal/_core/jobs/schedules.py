@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from functools import partial
 from itertools import islice, takewhile
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 from cronsim import CronSim
 from msgspec.structs import replace
@@ -139,10 +140,25 @@ def _registration(specs: dict[str, ScheduleSpec], now: int, reader: Reader, _: o
         if row is not None and (row.record.when, row.record.timezone) == (spec.when, spec.timezone):
             starts[name] = row.record.since
         else:
-            starts[name] = now
+            starts[name] = now if row is None else _start_after_change(row.record, spec, now)
             row = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, now, now))  # noqa: PLW2901 - default
-            writes.append(supersede(row, now, when=spec.when, timezone=spec.timezone, since=now))
+            writes.append(supersede(row, now, when=spec.when, timezone=spec.timezone, since=starts[name]))
     return replace(combine(writes), answer=starts)
+
+
+def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> int:
+    """Return the time after which a changed schedule has ticks. It keeps the missed ticks that it has in both forms."""
+    zone = UTC if saved.timezone == "UTC" else ZoneInfo(saved.timezone)
+    old = replace(spec, when=saved.when, zone=zone)
+    for tick in islice(_due_ticks(old, max(saved.since, saved.last_tick), now), _LOOKBACK_TICKS_MAX):
+        if next(ticks_after(spec, tick - 1), None) == tick:
+            return tick - 1
+    return now
+
+
+def skip_until(reader: Reader, name: str, at: int) -> list[Write]:
+    """Return the writes that keep a schedule, if there is one of this name, from having ticks up to a time."""
+    return [supersede(row, at, since=at) for row in reader.get([keys.SCHEDULES + name.encode()]) if row]
 
 
 class Ticker:

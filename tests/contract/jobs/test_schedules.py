@@ -214,3 +214,25 @@ def test_bad_schedule_raises_at_decoration(when: Any, options: Any, error: type[
 @pytest.mark.parametrize("when,after", [(60, TIME_MAX - 1), ("0 0 */20 2 1L", 0)])
 def test_schedule_may_run_out_of_ticks(when: Any, after: int) -> None:
     assert list(ticks_after(ScheduleSpec(when, "UTC", UTC, "all", overlap=True), after)) == []
+
+
+@pytest.mark.parametrize("timezone", ["UTC", "Europe/London"])
+@pytest.mark.parametrize("missed", ["latest", "all"])
+def test_changed_schedule_keeps_a_missed_tick_of_both_expressions(site: Site, missed: str, timezone: str) -> None:
+    schedule(site, "0 2,3 * * *", timezone=timezone)
+    site.clock.advance(3.5 * HOUR)
+    site.deploy()
+    schedule(site, "0 1,3,14 * * *", missed=missed)
+    assert hours(site) == [3]
+
+
+def test_retired_schedule_starts_anew_if_it_is_declared_again(site: Site) -> None:
+    schedule(site, HOUR, missed="all")
+    site.run(until=HOUR)
+    site.deploy()
+    site.admin.retire("report", **BY)
+    site.clock.advance(2.5 * HOUR)
+    site.deploy()
+    schedule(site, HOUR, missed="all")
+    site.run(until=HOUR)
+    assert hours(site) == [1, 4]
