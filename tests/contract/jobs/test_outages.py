@@ -102,6 +102,19 @@ def test_failing_lookup_after_a_restore_never_lets_the_effect_run(site: Site, ap
     assert (status(job), site.done) == (("parked", "retries-exhausted"), [])
 
 
+@pytest.mark.lmdb
+def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, app: App, tmp_path: Path) -> None:
+    charge, find = site.effect("charge"), Stub(ConnectionError(), None)
+    charge.reconcile(lambda: find())
+    job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["charge"])
+
+
 @contextlib.contextmanager
 def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options: Any) -> Iterator[Any]:
     """Within the block, a worker is silent in the middle of an effect, and `cluster.app` is another. It then succeeds."""
@@ -110,7 +123,7 @@ def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options:
 
     def release() -> Any:
         app = cluster.start()
-        charge = app.effect(name="charge", grace=0, **options)(lambda: send())
+        charge = app.effect(name="charge", **{"grace": 0, **options})(lambda: send())
         if lookup is not None:
             charge.reconcile(lambda: lookup())
         return app.handler(name="fulfil")(lambda _: [charge(), app.sleep("later", 3600)][0])
@@ -167,6 +180,15 @@ def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> No
         cluster.recover(after=11)
         assert cluster.app.journal.record(CHARGE).phase == "failed"
     cluster.admin.resume("effect", "charge", **BY)
+    cluster.run()
+    assert job.result(0) == "first"
+
+
+def test_late_success_settles_an_effect_whose_worker_was_taken_for_dead(cluster: Site) -> None:
+    with cut_off(cluster, Stub(None), grace=60) as job:
+        cluster.app.journal._store.owner_status = lambda _: None
+        cluster.recover()
+        assert status(job) == ("waiting", "grace")
     cluster.run()
     assert job.result(0) == "first"
 

@@ -7,11 +7,13 @@ EQUIVALENT: Final[dict[str, dict[str, str]]] = {
         "clear_effect: return -> pass (3)": "the next iteration returns, unless a concurrent call has just restarted the key",
     },
     "journal._core.jobs.calls": {
-        "JobCall._result: '' -> '?'": ("a pinned failure always has an error"),
-        "JobCall._read_state: return loaded -> pass": ("the same state is read again"),
+        "JobCall._result: '' -> '?'": "a pinned failure always has an error",
+        "JobCall.commit_intent: known and known.arguments and (self.call.request is None) -> known and self.call.request is None": (
+            "a call has no request only if its stored arguments mean the same, so it has some"
+        ),
     },
     "journal._core.jobs.changes": {
-        "_finish: time > at -> time >= at": ("the timer that releases the group is due at once"),
+        "_finish: time > at -> time >= at": "the timer that releases the group is due at once",
     },
     "journal._core.jobs.lanes": {
         "Share.surplus: rank + distance -> rank - distance": (
@@ -19,40 +21,29 @@ EQUIVALENT: Final[dict[str, dict[str, str]]] = {
         ),
     },
     "journal._core.jobs.limits": {
-        "Count._add_start: rate > _STARTS_MAX -> rate >= _STARTS_MAX": (
-            "at that rate, either width keeps every start within the limit"
-        ),
-        "Count._add_start: 1 -> 2 (5)": ("one more old interval is kept"),
-        "Count._add_start: total += number -> pass": ("more old starts are kept, which no longer count"),
         "Counts._has_earlier_waiter: rows[0].key[keys.TOPIC_PREFIX_BYTES:] < rank -> rows[0].key[keys.TOPIC_PREFIX_BYTES:] <= rank": (
             "only the waiting job itself has the same rank"
         ),
     },
-    "journal._core.jobs.queue": {
-        "Queue._filled_lanes: not lane.jobs and lane.has_more -> not lane.jobs": ("an empty lane is read again"),
-    },
     "journal._core.jobs.reading": {
-        "labelled_jobs: prefixes.sort(key=lambda prefix: len(first_rows(reader, prefix, PAGE_RECORDS))) -> pass": (
-            "it only chooses the label whose index is read"
-        ),
-        "first_unfinished: 1 -> 2": ("it only changes a page size, or adds a position that is not the lowest"),
+        "first_unfinished: 1 -> 2": "it only changes a page size, or adds a position that is not the lowest",
     },
     "journal._core.jobs.replay": {
-        "Replay.__init__: self.progress_at = self.started_at -> pass": ("begin sets it before the handler starts"),
+        "Replay.__init__: self.progress_at = self.started_at -> pass": "begin sets it before the handler starts",
         "Replay._hold_back: self._held_back.discard(turn) -> pass": (
             "a call that has gone on is woken once more, and checks its condition again"
         ),
     },
     "journal._core.jobs.step_calls": {
-        "JobStep._result: result is None or not is_replay -> not is_replay": ("is_replay implies a result"),
+        "JobStep._result: result is None or not is_replay -> not is_replay": "is_replay implies a result",
     },
     "journal._core.jobs.waits": {
-        "wait_for: event.record.value or b'' -> event.record.value": ("a value that a wait has taken is never empty"),
+        "wait_for: event.record.value or b'' -> event.record.value": "a value that a wait has taken is never empty",
     },
     "journal.app.worker.dispatcher": {
-        "Dispatcher.is_on_own_loop: return False -> pass": ("the caller treats None as false"),
-        "Dispatcher.note: job.status in RESULT_STATUSES and self._shift is not None -> job.status in RESULT_STATUSES or self._shift is not None": (
-            "waiters are woken more often, and check the job again"
+        "Dispatcher.is_on_own_loop: return False -> pass": "the caller treats None as false",
+        "Dispatcher._shut_down: self._commit_endings(shift) -> pass": (
+            "the loop that follows commits the same endings, at most half a second later"
         ),
     },
     "journal.app.worker.runner": {
