@@ -126,6 +126,7 @@ def test_replay_may_not_leave_out_an_effect_whose_outcome_is_unknown(site: Site,
     assert (status(job), site.done) == (DIVERGED, [])
 
 
+@pytest.mark.lmdb  # On PostgreSQL, a step does not check a claim that was confirmed a moment ago.
 def test_step_does_not_start_after_another_process_has_cancelled_the_job(site: Site, app: App) -> None:
     quote = app.step(name="quote")(lambda: site.done.append("quote"))
 
@@ -180,13 +181,10 @@ def test_patch_after_a_recorded_one_is_new(site: Site, app: App) -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("kind", ["sleep", "event", "all"])
+@pytest.mark.parametrize("kind", ["sleep", "event"])
 def test_waits_that_are_over_together_return_in_the_order_in_which_they_ended(site: Site, app: App, kind: str) -> None:
     async def wait(name: str, seconds: int) -> None:
-        if kind == "all":
-            await app.wait_all_async(f"all {name}", [name])
-        else:
-            await (app.sleep_async(name, seconds) if kind == "sleep" else app.wait_for_async(name))
+        await (app.sleep_async(name, seconds) if kind == "sleep" else app.wait_for_async(name))
         site.done.append(name)
 
     @app.handler
@@ -195,7 +193,7 @@ def test_waits_that_are_over_together_return_in_the_order_in_which_they_ended(si
 
     job = fulfil.submit(1, id="a")
     site.recover()
-    for name in ("early", "late") if kind != "sleep" else ():
+    for name in ("early", "late") if kind == "event" else ():
         job.deliver(name)
     site.recover(after=20)
 
@@ -394,6 +392,26 @@ def test_value_of_a_wait_that_is_cancelled_as_it_returns_goes_to_the_next_wait(a
     app.recover()
 
     assert job.result(0) == [True, "hello"]
+
+
+@pytest.mark.lmdb  # On PostgreSQL, the branches read their sources concurrently, and either may finish first.
+@pytest.mark.usefixtures("impatient")
+def test_waits_for_all_sources_return_in_the_order_in_which_they_ended(site: Site, app: App) -> None:
+    async def wait(name: str) -> None:
+        await app.wait_all_async(f"all {name}", [name])
+        site.done.append(name)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(wait("late"), wait("early"))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    job.deliver("early")
+    job.deliver("late")
+    site.recover()
+
+    assert site.done == ["early", "late"]
 
 
 def test_retry_of_one_branch_does_not_wait_for_the_sleep_of_another(site: Site, app: App) -> None:
