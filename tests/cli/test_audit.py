@@ -194,7 +194,8 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
         for index, line in enumerate(lines)
         if line["event"] in EVENTS.values() and not failed_reconcile.items() <= line.items()
     }
-    assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - {"effect_reported_late"}
+    not_written = {"effect_reported_late", "tombstones_recorded"}
+    assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
     assert run("audit", path, log).exit_code == 0
 
     undetected = []

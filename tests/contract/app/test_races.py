@@ -38,6 +38,7 @@ def other_process(app: App) -> App:
     return other
 
 
+@pytest.mark.lmdb
 def test_handler_that_another_process_saves_meanwhile_is_accepted(app: App) -> None:
     def greet(name: str) -> str:
         return name

@@ -330,13 +330,17 @@ def test_reconcile_result_for_older_attempt_is_discarded(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("late", ["late", ValueError("late"), NotPerformed("late")], ids=repr)
-def test_late_outcome_does_not_affect_newer_attempt(j: Journal, start_peer: Start, late: Any) -> None:
+def test_late_outcome_does_not_affect_newer_attempt(
+    open_journal: Any, clock: Any, start_peer: Start, late: Any
+) -> None:
+    j = open_journal(run_timeout=10)
     blocker = BlockingStub(late)
     old = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
     record = j.record("k")
     assert record is not None
-    j.resolve("k", Uncertain(), expected_position=record.position, reason="r")  # It no longer counts as in flight.
+    j.resolve("k", Uncertain(), expected_position=record.position, reason="r")
+    clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
     j.resolve("k", NotPerformed("no trace"), expected_position=j.head(), reason="r")
     newer = start_owner(start_peer)
     blocker.open()

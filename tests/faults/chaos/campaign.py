@@ -19,7 +19,7 @@ import msgspec
 from tests.faults.chaos.checks import Checks
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
-from tests.faults.chaos.provider import Provider
+from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
 from tests.faults.crash.support.lines import read_lines
 from tests.faults.crash.support.processes import Processes
@@ -58,7 +58,8 @@ class Campaign:
         self._is_closing = threading.Event()
         self._server: Server | None = None
         with contextlib.ExitStack() as stack:
-            self._provider = stack.enter_context(contextlib.closing(Provider(self._new_rng())))
+            weights = UNRELIABLE if bug else WEIGHTS  # A planted bug must show within seconds.
+            self._provider = stack.enter_context(contextlib.closing(Provider(self._new_rng(), weights)))
             stack.callback(self._save_records)
             if store == "postgres":
                 self._server = Server(self.faults, self._new_rng(), is_lossless=not asynchronous_failover)

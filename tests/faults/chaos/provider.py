@@ -12,6 +12,7 @@ import msgspec
 Outcome = Literal["answered", "reply lost", "request lost", "refused", "throttled", "too late"]
 
 WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request lost": 3, "refused": 7, "throttled": 1}
+UNRELIABLE: Final[dict[Outcome, int]] = {"answered": 50, "reply lost": 25, "request lost": 25}
 LATENCY_SECONDS_MAX: Final = 0.2
 """The longest delay in each direction. A request can thus arrive after its sender has died."""
 
@@ -61,11 +62,12 @@ def ask(port: int, request: Request) -> Reply:
 class Provider(socketserver.ThreadingTCPServer):
     request_queue_size = 128
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, weights: dict[Outcome, int]) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.port = self.server_address[1]
         self.entries: list[Entry] = []
         self._rng = rng
+        self._weights = weights
         self._receipts: dict[str, str] = {}
         self._lock = threading.Lock()
         threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
@@ -87,7 +89,7 @@ class Provider(socketserver.ThreadingTCPServer):
         arrived_at = time.time()
         time.sleep(self._rng.uniform(0, LATENCY_SECONDS_MAX))
         with self._lock:
-            (outcome,) = self._rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+            (outcome,) = self._rng.choices(list(self._weights), list(self._weights.values()))
             if time.time() >= request.expires_at:
                 outcome = "too late"
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
