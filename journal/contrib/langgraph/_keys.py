@@ -2,37 +2,83 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from typing import Any, Final
 
 from langchain_core.messages import AIMessage
 from langchain_core.runnables import ensure_config
 from langgraph.constants import CONFIG_KEY_CHECKPOINTER
 
-from journal import App, EffectPrunedError
+from journal import App, EffectPrunedError, EffectRecord
+from journal.contrib.langgraph._outcomes import EffectUnresolvedError, MissingKeyError
 
 # LangGraph has no public accessor for these. If it renames one, calls are rejected rather than repeated.
 _DURABILITY: Final = "__pregel_durability"
 _READ: Final = "__pregel_read"
 
+Key = tuple[str | int, ...]
 
-def call_key(app: App, name: str) -> tuple[str | int, ...]:
+_running: Final[list[Key]] = []
+"""The keys of the calls that this process is making."""
+
+
+def call_key(app: App, name: str) -> Key:
     """Return the key parts for the current call of an effect. This reads the journal."""
     config = ensure_config()
     settings, call_id = config["configurable"], config["metadata"].get("lc_tool_call_id")
     if not call_id:
-        raise RuntimeError("the call has no tool call ID; run the tool in a ToolNode, or pass key= to at_most_once")
+        raise MissingKeyError(
+            f"tool {name!r} cannot see its tool call ID, which tool.invoke(tool_call) does not pass on; "
+            "use ToolNode(tools).invoke(state) in your node, or pass key= to at_most_once"
+        )
     if not settings.get(CONFIG_KEY_CHECKPOINTER) or settings.get(_DURABILITY) != "sync":
-        raise RuntimeError(
+        raise MissingKeyError(
             f"tool call ID {call_id!r} might not survive a crash; "
             'run the graph with a checkpointer and durability="sync", or pass key= to at_most_once'
         )
     parts = str(settings["thread_id"]), call_id
     if _is_recorded(app, (name, *parts)):  # Version 0.2 has made the call.
         return parts
-    return *parts, _origin(settings, call_id)
+    origin = _origin(settings, call_id)
+    if not _is_recorded(app, (name, *parts, origin)):
+        _check_earlier_calls(app, (name, parts[0]), origin)
+    return *parts, origin
 
 
-def _is_recorded(app: App, key: tuple[str, ...]) -> bool:
+@contextlib.contextmanager
+def running(key: Key) -> Iterator[None]:
+    """Note that a call is in progress, so that a parallel branch does not take it for an interrupted one."""
+    _running.append(key)
+    try:
+        yield
+    finally:
+        _running.remove(key)
+
+
+def _check_earlier_calls(app: App, prefix: Key, origin: str | int) -> None:
+    """Refuse a new call while a call that another message of the thread requested has an unknown outcome.
+
+    Code that catches every exception, such as `with_fallbacks`, lets the model ask again under a new ID.
+    """
+    journal = app.journal
+    for listed in [*journal.unfinished(prefix=prefix), *journal.effects(phase="uncertain", prefix=prefix)]:
+        if not _is_unknown(listed) or listed.key[-1] == origin or listed.key in _running:
+            continue
+        record = journal.record(listed.key)  # The call may have ended since it was listed.
+        if record is not None and _is_unknown(record):
+            advice = (
+                "this earlier call of the tool may have happened, so a new call in its thread was refused; "
+                "resolve it, and do not pass its error to the model"
+            )
+            raise EffectUnresolvedError(record.key, "uncertain", record, advice=advice)
+
+
+def _is_unknown(record: EffectRecord) -> bool:
+    return record.phase in ("intent", "uncertain") and record.via != "resolve"
+
+
+def _is_recorded(app: App, key: Key) -> bool:
     try:
         return app.journal.record(key) is not None
     except EffectPrunedError:

@@ -21,7 +21,7 @@ from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_at
 from journal.app.decorators import allow_large_result
 from journal.app.options import exception_types
 from journal.contrib.langgraph import _outcomes
-from journal.contrib.langgraph._keys import call_key
+from journal.contrib.langgraph._keys import call_key, running
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -43,7 +43,7 @@ def at_most_once(
 
     The function may call `interrupt()` before it acts, but not afterwards: an interrupt counts as not performed.
     A `ToolException` is recorded and raised again. If the outcome is unknown, the error stops the graph even with
-    `handle_tool_errors`.
+    `handle_tool_errors`. With the default key, new calls of the tool in that thread are refused until it is known.
 
     Args:
         app: The app that records the calls.
@@ -74,8 +74,9 @@ def at_most_once(
             exclude=[*excluded, *injected],
             **options,
         )(allow_large_result(body))
-        find_key = tuple if key else functools.partial(call_key, app, options.get("name") or function.__name__)
-        tool: Effect[P, R] = _outside_effect(function, effect, find_key)
+        name = options.get("name") or function.__name__
+        find_key = tuple if key else functools.partial(call_key, app, name)
+        tool: Effect[P, R] = _outside_effect(function, effect, name, find_key)
         return tool
 
     return decorate
@@ -99,7 +100,7 @@ def _mentions_command(hint: Any) -> bool:
     return (typing.get_origin(hint) or hint) is Command or any(map(_mentions_command, typing.get_args(hint)))
 
 
-def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str | int, ...]]) -> Any:
+def _outside_effect(function: Any, effect: Any, name: str, find_key: Callable[[], tuple[str | int, ...]]) -> Any:
     """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
     lookups = []
 
@@ -108,7 +109,7 @@ def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str
         return lookup
 
     def call(*args: Any, **kwargs: Any) -> Any:
-        with _using_key(find_key()), _outcomes.presenting_errors():
+        with _using_key(name, find_key()), _outcomes.presenting_errors():
             try:
                 return _outcomes.decode(effect(*args, **kwargs))
             except EffectUnresolvedError as error:
@@ -117,7 +118,7 @@ def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str
             return _outcomes.decode(effect(*args, **kwargs))
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        with _using_key(await asyncio.to_thread(find_key)), _outcomes.presenting_errors():
+        with _using_key(name, await asyncio.to_thread(find_key)), _outcomes.presenting_errors():
             try:
                 return _outcomes.decode(await effect(*args, **kwargs))
             except EffectUnresolvedError as error:
@@ -132,10 +133,11 @@ def _outside_effect(function: Any, effect: Any, find_key: Callable[[], tuple[str
 
 
 @contextlib.contextmanager
-def _using_key(parts: tuple[str | int, ...]) -> Iterator[None]:
+def _using_key(name: str, parts: tuple[str | int, ...]) -> Iterator[None]:
     token = _key_parts.set(parts)
     try:
-        yield
+        with running((name, *parts)):
+            yield
     finally:
         _key_parts.reset(token)
 

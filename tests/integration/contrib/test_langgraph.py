@@ -1,6 +1,7 @@
 import asyncio
 import operator
 import socket
+import threading
 import uuid
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
@@ -8,7 +9,7 @@ from typing import Annotated, Any, TypedDict
 import pytest
 from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage, ToolMessage
-from langchain_core.runnables import RunnableConfig
+from langchain_core.runnables import RunnableConfig, RunnableLambda
 from langchain_core.tools import InjectedToolCallId, ToolException, tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.sqlite import SqliteSaver
@@ -16,7 +17,7 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condition
 from langgraph.types import Command, Send, interrupt
 
-from journal import App, EffectUncertainError, EffectUnresolvedError, NotPerformed
+from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed
 from journal.contrib.langgraph import at_most_once
 from journal.testing.processes import run_in_child
 from tests.support.platforms import needs_fork
@@ -274,3 +275,62 @@ def test_command_is_recorded(app: App) -> None:
 
     graph = tools_only(refund)
     assert [invoke(graph, request(7))["messages"][-1].content, travel_back(graph).content] == ["refunded"] * 2
+
+
+def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(app: App, bank: Path) -> None:
+    def report(state: Any) -> Any:
+        return {"messages": [ToolMessage(str(state["error"]), tool_call_id="call_0")]}
+
+    node = ToolNode([tool(at_most_once(app)(unanswered_refund(bank, "timeout")))])
+    builder = StateGraph(MessagesState).set_entry_point("tools")
+    builder.add_node("tools", node.with_fallbacks([RunnableLambda(report)], exception_key="error"))
+    graph = builder.compile(InMemorySaver())
+
+    invoke(graph, request(7))
+    assert "was refused" in invoke(graph, request(7))["messages"][-1].content
+    assert bank.read_text().split() == ["re_7"]
+
+    (record,) = app.journal.effects()
+    app.journal.resolve(record.key, Accepted("refunded"), expected_position=record.position, reason="checked")
+    invoke(graph, request(8))
+    assert bank.read_text().split() == ["re_7", "re_8"]
+
+
+def test_running_call_does_not_block_a_call_from_another_message(app: App) -> None:
+    has_started, may_end = threading.Event(), threading.Event()
+
+    @tool
+    @at_most_once(app)
+    def refund(order: int) -> str:
+        """Refund an order."""
+        if order == 7:
+            has_started.set()
+            may_end.wait(60)
+        return f"re_{order}"
+
+    first = threading.Thread(target=invoke, args=(tools_only(refund), request(7)))
+    first.start()
+    try:
+        has_started.wait(60)
+        assert invoke(tools_only(refund), request(8))["messages"][-1].content == "re_8"
+    finally:
+        may_end.set()
+        first.join()
+
+
+def test_missing_durability_does_not_reach_the_model(app: App, fatal_refund: Any) -> None:
+    graph = insisting_graph(tool(at_most_once(app)(fatal_refund)), handle_tool_errors=True)
+    with pytest.raises(RuntimeError, match='durability="sync"'):
+        graph.invoke(PROMPT, THREAD)
+
+
+def test_own_node_has_to_use_a_tool_node(app: App, fatal_refund: Any) -> None:
+    refund = tool(at_most_once(app)(fatal_refund))
+
+    def run(node: Any) -> Any:
+        builder = StateGraph(MessagesState).add_node("tools", node).set_entry_point("tools")
+        return invoke(builder.compile(InMemorySaver()), request(7))["messages"][-1].content
+
+    with pytest.raises(RuntimeError, match=r"use ToolNode\(tools\).invoke\(state\)"):
+        run(lambda state: {"messages": [refund.invoke(state["messages"][-1].tool_calls[0])]})
+    assert run(lambda state: ToolNode([refund]).invoke({"messages": state["messages"]})) == "re_7"
