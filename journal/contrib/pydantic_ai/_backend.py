@@ -59,7 +59,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         @app.effect(name=f"{name}.tool", grace=grace, exclude=["key", "body", "call"], **options)
         @allow_large_result
         async def tool(key: Key, body: Body, call: Any, arguments: Any) -> Any:  # noqa: ARG001 - for lookups and operators
-            with _tools.watching(call):
+            with _tools.watching(call, self._look_up):
                 return {_ENCODED: await body()}
 
         if lookups:

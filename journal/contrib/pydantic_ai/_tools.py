@@ -11,7 +11,7 @@ import contextlib
 import dataclasses
 import functools
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from pydantic_ai import FunctionToolset, ModelRetry
 from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
-from journal import NotPerformed
+from journal import NotPerformed, RetryAfter
 
 _REFUSALS: Final = (-32601, -32602)
 """The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""
@@ -31,6 +31,7 @@ class ToolOutcomeUnknownError(Exception):
 
 @dataclasses.dataclass
 class _Call:
+    look_up: Callable[[], Awaitable[Any]]
     has_started: bool = False
 
 
@@ -49,11 +50,11 @@ def install(toolset_kind: str) -> None:
 
 
 @contextlib.contextmanager
-def watching(params: Any) -> Iterator[None]:
+def watching(params: Any, look_up: Callable[[Any], Awaitable[Any]]) -> Iterator[None]:
     """Apply the wrappers to a call. Raise `NotPerformed` if it fails before the tool starts, as in connecting to MCP."""
     toolset = getattr(getattr(params, "tool", None), "toolset", None)
     would_see_start = getattr(getattr(toolset, "call_tool", None), "__func__", None) in _wrappers
-    token = _current.set(call := _Call())
+    token = _current.set(call := _Call(functools.partial(look_up, params)))
     try:
         yield
     except Exception as error:
@@ -73,11 +74,14 @@ def _wrap(toolset_class: Any) -> None:
     async def call_tool(self: Any, name: str, *args: Any, **kwargs: Any) -> Any:
         if (call := _current.get()) is None:
             return await original(self, name, *args, **kwargs)
+        is_remote = toolset_class is not FunctionToolset and not call.has_started  # Later calls are a nested agent's.
         call.has_started = True
         try:
             return await original(self, name, *args, **kwargs)
         except (ModelRetry, ToolFailed, ValidationError, RunTimedOut) as error:
             if not _hides_outcome(error):
+                if is_remote and await _may_have_acted(call):
+                    raise ToolOutcomeUnknownError(f"tool {name!r} may have acted before it failed: {error}") from error
                 raise
             raise ToolOutcomeUnknownError(
                 f"tool {name!r} may have acted: {error}; give it a lookup in reconcile=, or list it in repeatable="
@@ -85,6 +89,17 @@ def _wrap(toolset_class: Any) -> None:
 
     _wrappers.add(call_tool)
     toolset_class.call_tool = call_tool
+
+
+async def _may_have_acted(call: _Call) -> bool:
+    """Ask the lookup after an MCP server has reported an error, which looks the same before and after the action.
+
+    If the lookup finds something or fails, the call counts as interrupted, and the effect asks again for its result.
+    """
+    try:
+        return await call.look_up() is not None
+    except Exception as error:  # noqa: BLE001 - the effect's own lookup reports it
+        return isinstance(error, RetryAfter) or not isinstance(error, NotPerformed)
 
 
 def _hides_outcome(error: Exception) -> bool:

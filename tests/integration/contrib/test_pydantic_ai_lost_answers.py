@@ -195,3 +195,40 @@ def test_tool_is_retried_if_its_mcp_server_cannot_be_reached(app: App, clock: Ma
     with serving(mcp_server(refund).http_app(), port):
         fast_forward(app, clock)
     assert (job.result(0), bank.read_text().split()) == ("refunded", ["re_7"])
+
+
+def refund_that_fails_afterwards(bank: Path) -> Any:
+    def refund(order: int) -> str:
+        if refund_in(bank, order):
+            raise TimeoutError("the bank did not answer")
+        return "refunded"
+
+    return mcp_server(refund)
+
+
+def test_mcp_error_after_the_action_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
+    check_one_refund(app, clock, bank, MCPToolset(refund_that_fails_afterwards(bank), id="bank"))
+
+
+def test_mcp_error_parks_the_job_if_errors_are_not_for_the_model(app: App, clock: ManualClock, bank: Path) -> None:
+    job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank", tool_error_behavior="error"))
+    fast_forward(app, clock)
+    assert (job.info().reason, bank.read_text().split()) == ("uncertain", ["re_7"])
+
+
+@pytest.mark.parametrize("answer, result", [(None, "refunded"), (NotPerformed(), "refunded"), (OSError(), "found")])
+def test_mcp_error_reaches_the_model_only_if_the_lookup_finds_nothing(
+    app: App, clock: ManualClock, bank: Path, answer: Exception | None, result: str
+) -> None:
+    answers = [answer]
+
+    def find_refund(ctx: Any, order: int) -> str | None:
+        if not answers:
+            return "found"
+        if error := answers.pop():
+            raise error
+        return None
+
+    job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank"), reconcile={"refund": find_refund})
+    fast_forward(app, clock)
+    assert job.result(0) == result
