@@ -196,21 +196,49 @@ class _SqlAlchemy:
         if not self._target.in_transaction() and not is_in_outer_transaction:
             return
         connection = bind if is_in_outer_transaction else self._connection()
-        events, endings = sys.modules["sqlalchemy"].event, []
-        listeners = {"commit": lambda _: endings.append("commit"), "rollback": lambda _: endings.append("rollback")}
+        if self._target.in_transaction():
+            self._connection()  # A session sends its pending savepoints now, so that they count as enclosing ones.
+        events, watcher = sys.modules["sqlalchemy"].event, _TransactionWatcher()
+        names = ("commit", "rollback", "savepoint", "release_savepoint", "rollback_savepoint")
+        listeners = {name: getattr(watcher, name) for name in names}
         for name, listener in listeners.items():
             events.listen(connection, name, listener)
 
         def confirm() -> None:
             for name, listener in listeners.items():
                 events.remove(connection, name, listener)
-            if endings[:1] != ["commit"]:
+            if watcher.endings[:1] != ["commit"]:
                 raise _uncommitted()
 
         attempt.confirm = confirm
 
     def _connection(self) -> Any:
         return self._target.connection() if self._is_session else self._target
+
+
+class _TransactionWatcher:
+    """Listens to a SQLAlchemy connection. The first of `endings` is the fate of a change that is made now."""
+
+    def __init__(self) -> None:
+        self.endings: list[str] = []
+        self._later_savepoints = 0
+
+    def commit(self, *_: object) -> None:
+        self.endings.append("commit")
+
+    def rollback(self, *_: object) -> None:
+        self.endings.append("rollback")
+
+    def savepoint(self, *_: object) -> None:
+        self._later_savepoints += 1
+
+    def release_savepoint(self, *_: object) -> None:
+        self._later_savepoints = max(self._later_savepoints - 1, 0)
+
+    def rollback_savepoint(self, *_: object) -> None:
+        if not self._later_savepoints:
+            self.rollback()
+        self.release_savepoint()
 
 
 class _AsyncSqlAlchemy:

@@ -114,7 +114,8 @@ def prune(connection: Any, before: datetime) -> int:
     """Delete the rows that `once` inserted before a time, and return their number. It commits like `install`.
 
     Choose a time before the start of the oldest unfinished job. An effect that is retried without its row makes its
-    change again.
+    change again. With `App(forget_after=...)`, delete each row before the app forgets its key. Otherwise a new effect
+    with that key finds the row and makes no change.
 
     Raises:
         TypeError: `before` is not a `datetime`.

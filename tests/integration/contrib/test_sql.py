@@ -468,3 +468,38 @@ def test_prune_deletes_older_rows(app: App, on_postgres: Database) -> None:
         with pytest.raises(ValueError, match="no time zone"):
             sql.prune(connection, now.replace(tzinfo=None))
     assert on_postgres.query("SELECT result FROM journal_once") == [("0",)]
+
+
+@pytest.mark.parametrize("library", ["connection", "session", "bound session"])
+@pytest.mark.parametrize("rolled_back", ["outer", "inner", "later"])
+def test_rollback_of_an_enclosing_savepoint_is_noticed(
+    app: App, on_sqlite: Database, library: str, rolled_back: str
+) -> None:
+    @app.effect(key=lambda: 1, idempotent=True)
+    def pay() -> None:
+        db: Any
+        with contextlib.ExitStack() as stack:
+            if library == "session":
+                db = stack.enter_context(Session(on_sqlite.engine()))
+                stack.enter_context(db.begin())
+            else:
+                db = stack.enter_context(on_sqlite.engine().begin())
+            if library == "bound session":
+                db = stack.enter_context(Session(db))
+            savepoints = {"outer": db.begin_nested(), "inner": db.begin_nested()}
+            sql.once(db, lambda: db.execute(text(ADD)).rowcount)
+            savepoints["later"] = db.begin_nested()
+            db.execute(text(ADD))
+            for name, savepoint in reversed(savepoints.items()):
+                if name == rolled_back:
+                    savepoint.rollback()
+                else:
+                    savepoint.commit()
+
+    if rolled_back == "later":
+        pay()
+    else:
+        with pytest.raises(RuntimeError, match="does not commit"):
+            pay()
+
+    assert on_sqlite.payments() == (rolled_back == "later")
