@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import math
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -31,10 +32,12 @@ _UNCACHED_SECONDS_MAX: Final = 0.1
 """Statistics that take less CPU time than this are cheap enough to compute on every scrape."""
 _CPU_SHARE_MAX: Final = 0.01
 """Slower statistics are cached so that they use at most this share of one core."""
+_PROBE_SECONDS: Final = 3
+"""How long a database may take to answer. A read retries for much longer, and Prometheus gives up after 10 seconds."""
 
 _METRICS: Final = (
     (CounterMetricFamily, "journal_records", "head", "Records committed to the log."),
-    (CounterMetricFamily, "journal_operations", "operations", "Operations committed."),
+    (GaugeMetricFamily, "journal_operations", "operations", "Operations that retention has not forgotten."),
     (GaugeMetricFamily, "journal_streams", "streams", "Streams."),
     (GaugeMetricFamily, "journal_effects", "effects", "Recorded effects in any phase."),
     (GaugeMetricFamily, "journal_effects_unfinished", "unfinished", "Effects that failed or have no outcome."),
@@ -68,6 +71,7 @@ class JournalCollector(Collector):
 
     Register one collector per registry and pass it all journals. The `path` label identifies each journal.
     A closed or unreadable journal reports only `journal_up 0`. Read errors are logged to the standard `journal` logger.
+    A PostgreSQL server that does not answer within 3 seconds counts as unreadable.
 
     If `Journal.stats` takes more than 0.1 seconds of CPU time, its result is cached for 100 times that duration.
     On PostgreSQL, the elapsed time counts instead.
@@ -99,8 +103,11 @@ class JournalCollector(Collector):
         """Return the current metrics of every journal."""
         up, *families = _families()
         by_name = {family.name: family for family in families}
+        deadline = time.monotonic() + _PROBE_SECONDS
+        for cache in self._caches.values():
+            cache.start_probe()
         for path, cache in self._caches.items():
-            values = cache.get()
+            values = cache.get(deadline)
             up.add_metric([path], 0 if values is None else 1)
             if values is not None:
                 stats, status = values
@@ -147,10 +154,38 @@ class _StatsCache:
         self._journal = journal
         self._stats: Stats | None = None
         self._expires_at = -math.inf
+        self._is_remote = journal.path.startswith("postgresql://")
+        self._probe: threading.Thread | None = None
+        self._probe_error: Exception | None = None
 
-    def get(self) -> tuple[Stats, Status] | None:
-        """Return the statistics and the status, or `None` if the journal cannot be read."""
+    def start_probe(self) -> None:
+        """Start a cheap read of a database, unless one is still waiting. The statistics may be slow without a fault."""
+        if self._is_remote and not (self._probe and self._probe.is_alive()):
+            probe = threading.Thread(target=self._read_head, name="journal-metrics", daemon=True)
+            probe.start()
+            self._probe = probe
+
+    def _read_head(self) -> None:
         try:
+            journal = self._journal if isinstance(self._journal, Journal) else self._journal.sync
+            journal.head()
+        except Exception as error:  # noqa: BLE001 - raised by `_wait_for_probe`
+            self._probe_error = error
+        else:
+            self._probe_error = None
+
+    def _wait_for_probe(self, deadline: float) -> None:
+        if probe := self._probe:
+            probe.join(deadline - time.monotonic())
+            if probe.is_alive():
+                raise TimeoutError(f"the database did not answer within {_PROBE_SECONDS} s")
+        if error := self._probe_error:
+            raise error
+
+    def get(self, deadline: float) -> tuple[Stats, Status] | None:
+        """Return the statistics and the status, or `None` if a read fails or the probe is not done by `deadline`."""
+        try:
+            self._wait_for_probe(deadline)
             if isinstance(self._journal, Journal):
                 return self._read(self._journal)
             # A registry cannot await, and `sync` rejects calls from an event loop's thread.
@@ -168,7 +203,7 @@ class _StatsCache:
     def _read(self, journal: Journal) -> tuple[Stats, Status]:
         status = Admin(journal).status()
         if self._stats is None or time.monotonic() >= self._expires_at:
-            timer = time.monotonic if journal.path.startswith("postgresql://") else time.thread_time
+            timer = time.monotonic if self._is_remote else time.thread_time
             started = timer()
             self._stats = journal.stats()
             seconds = timer() - started

@@ -5,6 +5,7 @@ import contextlib
 import importlib
 import re
 import sys
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -55,7 +56,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
     assert found == {
         "up": 1,
         "records_total": 6,
-        "operations_total": 1,
+        "operations": 1,
         "streams": 1,
         "effects": 2,
         "effects_unfinished": 1,
@@ -187,6 +188,27 @@ def test_metrics_show_the_age_of_the_outbox(postgres_url: str) -> None:
         assert "outbox has entries but no worker" in run("status", postgres_url).stdout
         mailer.recover()
         assert registry.get_sample_value("journal_outbox_age_seconds", path) == 0
+
+
+@pytest.mark.postgres
+def test_database_that_does_not_answer_is_reported_as_down(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    registry, is_back, probes = CollectorRegistry(), threading.Event(), []
+
+    def hang(_self: object) -> None:
+        probes.append(threading.current_thread())
+        is_back.wait(60)
+
+    with journal.open(postgres_url) as j:
+        registry.register(JournalCollector(j))
+        with monkeypatch.context() as patch:
+            patch.setattr("journal.contrib.prometheus._PROBE_SECONDS", 0.01)
+            patch.setattr(journal.Journal, "head", hang)
+            ups = [registry.get_sample_value("journal_up", {"path": j.path}) for _ in range(2)]
+            is_back.set()
+        ups.append(registry.get_sample_value("journal_up", {"path": j.path}))
+
+    assert ups == [0, 0, 1]
+    assert len(probes) <= 1
 
 
 def test_metrics_show_an_incident(collector: Collector) -> None:
