@@ -19,6 +19,7 @@ from journal._core.jobs.reading import info_of
 from journal.app.decorators import allow_large_result
 from journal.app.scope import require_job
 from journal.contrib.pydantic_ai import _rejections, _tools
+from journal.contrib.pydantic_ai._names import ToolNames
 from journal.contrib.pydantic_ai._runs import Key, Runs
 from journal.errors import mark_misuse
 
@@ -49,6 +50,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         super().__init__(agent_name=name, config=config)
         self._app, self._name = app, name
         self._repeatable, self._lookups = repeatable, lookups
+        self._names = ToolNames([*repeatable, *lookups])
         self._runs: WeakKeyDictionary[object, Runs] = WeakKeyDictionary()
         options: dict[str, Any] = {"key": lambda key: key, "retry": retry}
 
@@ -85,8 +87,13 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         ctx = params.ctx if hasattr(params, "ctx") else params.run_context
         if isinstance(operation_id, durable_exec.ModelRequestId):
             return await self._request(ctx, body)
+        if isinstance(operation_id, durable_exec.ToolsetGetToolsId):
+            listing = await self.step(ctx, name, body)
+            self._names.note_listing(operation_id.toolset_kind, listing)
+            return listing
         if not isinstance(operation_id, durable_exec.ToolsetCallToolId):
             return await self.step(ctx, name, body)
+        self._names.warn_once(ctx.agent)
         if params.name in self._repeatable:
             return await self.step(ctx, params.name, body)
         arguments = _to_json(params.tool_args, fallback=str)

@@ -232,3 +232,15 @@ def test_mcp_error_reaches_the_model_only_if_the_lookup_finds_nothing(
     job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank"), reconcile={"refund": find_refund})
     fast_forward(app, clock)
     assert job.result(0) == result
+
+
+@pytest.mark.parametrize("kind", ["function", "mcp", "dynamic"])
+def test_name_that_matches_no_tool_is_logged(app: App, caplog: pytest.LogCaptureFixture, kind: str) -> None:
+    def refund(order: int) -> str:
+        return "refunded"
+
+    toolset = MCPToolset(mcp_server(refund), id="bank") if kind == "mcp" else FunctionToolset([refund], id="bank")
+    lookups = dict.fromkeys(["refund", "refnd"], lambda ctx, order: None)
+    submit(app, DynamicToolset(lambda ctx: toolset, id="any") if kind == "dynamic" else toolset, reconcile=lookups)
+    app.recover()
+    assert [vars(record)["names"] for record in caplog.records if "unknown_tools" in record.message] == [["refnd"]]
