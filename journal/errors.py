@@ -796,6 +796,19 @@ def is_negative_answer(error: BaseException) -> bool:
     return isinstance(error, NotPerformed) and not isinstance(error, RetryAfter) and not is_nested(error)
 
 
+_AFTER_ACTION: Final = "_journal_after_action"
+
+
+def mark_after_action(error: BaseException) -> None:
+    """Mark an exception as raised by an effect that had already acted."""
+    vars(error)[_AFTER_ACTION] = True
+
+
+def is_after_action(error: BaseException) -> bool:
+    """Return whether `mark_after_action` was called for an exception."""
+    return _AFTER_ACTION in vars(error)
+
+
 _ASSIGNMENT: Final = r"""(?:\\?["'])?[ ]?[=:][ ]*+"""
 _QUOTED: Final = r"""b?"(?:\\.|[^"\\\n])*+"?|b?'(?:\\.|[^'\\\n])*+'?|\\"[^"\n]*+"?"""
 _CREDENTIALS: Final = (

@@ -330,6 +330,8 @@ class AsyncDriver(Driver, kw_only=True):
             return value
         except Exception as error:
             unmark_if_older(error, started)
+            if scope.attempt:
+                scope.attempt.note_failure(error)
             raise
         except GeneratorExit as error:
             if not self.commits.loop.is_running():  # The garbage collector is closing this coroutine.

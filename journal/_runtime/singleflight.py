@@ -18,7 +18,7 @@ import msgspec
 
 from journal._core.requests import Acquire, CallbackError
 from journal._records import EffectEntry
-from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
+from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError, mark_after_action
 
 
 class InFlightCall(msgspec.Struct, eq=False):
@@ -88,6 +88,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
         deadline: The end of `run_timeout`.
         helpers: The names of the helpers from `journal.contrib` that were called.
         confirm: Set by a helper, and called after `run` has returned. It raises if the effect has not taken place.
+        has_acted: Set by a helper whose request has succeeded.
     """
 
     entry: EffectEntry
@@ -97,6 +98,12 @@ class RunningAttempt(msgspec.Struct, eq=False):
     is_lookup: bool
     helpers: list[str] = []
     confirm: Callable[[], None] | None = None
+    has_acted: bool = False
+
+    def note_failure(self, error: Exception) -> None:
+        """Keep an exception that follows a helper's success from counting as one of the `not_performed` types."""
+        if self.has_acted:
+            mark_after_action(error)
 
 
 class CallScope(msgspec.Struct, frozen=True):

@@ -150,6 +150,8 @@ class SyncDriver(Driver):
             return value
         except Exception as error:
             unmark_if_older(error, started)
+            if scope.attempt:
+                scope.attempt.note_failure(error)
             raise
         except GeneratorExit as error:
             raise CallbackExit(error) from error

@@ -49,6 +49,7 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
 
     Raises:
         NotPerformed: No connection could be made. This needs httpx's own transport, which may be wrapped by another.
+            Also raised, and parks the job, if the request has an `Idempotency-Key` of its own.
         RetryAfter: The status is 429. The delay is that of the `Retry-After` header, or five seconds.
         Rejected: The status is any other 4xx, except 408 and 409.
         httpx.HTTPError: The outcome is unknown, as after a timeout, a broken connection or any other status.
@@ -79,12 +80,16 @@ class _Exchange:
     """
 
     def __init__(self, helper: str, client: object, client_type: type, request: httpx.Request) -> None:
-        use_helper(helper)
+        self._attempt = use_helper(helper)
         if not isinstance(client, client_type):
             problem = f"{helper}() needs an httpx.{client_type.__name__}, not {type(client).__name__}"
             raise mark_misuse(TypeError(problem))
+        self._key = current_attempt().idempotency_key
+        if request.headers.get(_HEADER, self._key) != self._key:
+            problem = f"{helper}() sets the header {_HEADER}, but the request has another"
+            raise mark_misuse(NotPerformed(f"{problem}; remove it, or use the client directly"))
         self.request = _copy(request)
-        self.request.headers[_HEADER] = self._key = current_attempt().idempotency_key
+        self.request.headers[_HEADER] = self._key
         self._next_trace = request.extensions.get("trace")
         self._is_traced = False
         self._is_opening_tunnel = False
@@ -131,7 +136,9 @@ class _Exchange:
     def check(self, response: httpx.Response) -> httpx.Response:
         """Return a successful response, and raise for any other."""
         self._raise_if_refused(response)
-        return response.raise_for_status()
+        response.raise_for_status()
+        self._attempt.has_acted = True
+        return response
 
     def _was_never_sent(self, error: httpx.TransportError) -> bool:
         if self._may_be_performed:

@@ -42,10 +42,12 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
     Raises:
         NotPerformed: The server refused the message, or something failed before its last line was sent. Also raised
             for a message with several recipients, because a server can accept it for only some of them.
+        smtplib.SMTPRecipientsRefused: The server refused the recipient with a 5xx status. This error is also a
+            `NotPerformed`, so the effect is retried unless you list it in `permanent`.
         smtplib.SMTPException: The outcome is unknown, because the last line got no valid reply.
         RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt.
     """
-    use_helper("smtp.send")
+    attempt = use_helper("smtp.send")
     _check_connection(connection)
     has_sent_dot = False
     try:
@@ -55,16 +57,25 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
             has_sent_dot = True
             _check_reply(client.getreply(), "the message", 250)
     except _RefusedError as error:
-        raise NotPerformed(str(error)) from None
+        raise error.public from None
     except Exception as error:
         if has_sent_dot:
             raise
         raise NotPerformed(f"the message was not sent: {type(error).__name__}: {error}") from error
+    attempt.has_acted = True
     return mail.message_id
+
+
+class RecipientRefused(NotPerformed, smtplib.SMTPRecipientsRefused):
+    """Lets an effect declare smtplib's own error as permanent."""
 
 
 class _RefusedError(Exception):
     """The server has answered with an error, so the connection can be used again."""
+
+    def __init__(self, public: NotPerformed) -> None:
+        super().__init__(public)
+        self.public = public
 
 
 class _Mail(NamedTuple):
@@ -151,16 +162,25 @@ def _transmit(client: smtplib.SMTP, mail: _Mail) -> None:
     if not mail.content.isascii() and client.has_extn("8bitmime"):
         options.append("BODY=8BITMIME")
     _check_reply(client.mail(mail.sender, options), "the sender", 250)
-    _check_reply(client.rcpt(mail.recipient), "the recipient", 250, 251)
+    _check_recipient(client.rcpt(mail.recipient), mail.recipient)
     _check_reply(client.docmd("DATA"), "the DATA command", 354)
     # Some servers also accept a dot between bare line feeds as the end of the message.
     lines = [re.sub(rb"^\.", b"..", line) for line in mail.content.splitlines()]
     client.send(b"\r\n".join([*lines, b".", b""]))
 
 
+def _check_recipient(reply: tuple[int, bytes], recipient: str) -> None:
+    code, text = reply
+    if 500 <= code < 600:
+        error = RecipientRefused(f"the server refused the recipient: {code} {text.decode(errors='replace')}")
+        error.recipients = {recipient: reply}
+        raise _RefusedError(error)
+    _check_reply(reply, "the recipient", 250, 251)
+
+
 def _check_reply(reply: tuple[int, bytes], subject: str, *expected: int) -> None:
     code, text = reply
     if 400 <= code < 600:
-        raise _RefusedError(f"the server refused {subject}: {code} {text.decode(errors='replace')}")
+        raise _RefusedError(NotPerformed(f"the server refused {subject}: {code} {text.decode(errors='replace')}"))
     if code not in expected:
         raise smtplib.SMTPResponseException(code, text)

@@ -16,7 +16,14 @@ from journal._core.jobs.permits import Permit
 from journal._core.requests import Reconcile, Steps
 from journal._records import IDEMPOTENT, CallRecord, EffectEntry
 from journal._store import Row, Write
-from journal.errors import EffectUncertainError, NotPerformed, RetryAfter, is_negative_answer, is_nested
+from journal.errors import (
+    EffectUncertainError,
+    NotPerformed,
+    RetryAfter,
+    is_after_action,
+    is_negative_answer,
+    is_nested,
+)
 from recovery.retry import Retry
 
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
@@ -63,7 +70,8 @@ class AppCall(ABC):
             return None
         if is_permanent(self.policy, error):
             return "permanent"
-        return "not-performed" if isinstance(error, (NotPerformed, *self.policy.not_performed)) else None
+        is_declared = isinstance(error, self.policy.not_performed) and not is_after_action(error)
+        return "not-performed" if is_declared or isinstance(error, NotPerformed) else None
 
     @abstractmethod
     def commit_intent(self, write: Write) -> Steps[Any]:

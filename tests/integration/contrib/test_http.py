@@ -158,7 +158,7 @@ def unreachable() -> str:
 
 
 def test_job_retries_under_one_key_until_the_request_succeeds(app: App, clock: ManualClock, server: Server) -> None:
-    request = httpx.Request("POST", server.url, content=b"order", headers={"Idempotency-Key": "random"})
+    request = httpx.Request("POST", server.url, content=b"order")
 
     @app.effect(idempotent=True)
     def ship() -> str:
@@ -175,7 +175,46 @@ def test_job_retries_under_one_key_until_the_request_succeeds(app: App, clock: M
     fast_forward(app, clock)
 
     assert server.keys == [job.result()] * 4
-    assert request.headers["Idempotency-Key"] == "random"
+    assert "Idempotency-Key" not in request.headers
+
+
+def test_request_with_its_own_key_parks_the_job(app: App, server: Server) -> None:
+    @app.effect
+    def ship() -> None:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, client.build_request("POST", server.url, headers={"Idempotency-Key": "mine"}))
+
+    @app.handler
+    def orders(order: int) -> None:
+        ship()
+
+    job = orders.submit(7, id="7")
+    app.recover()
+
+    assert (job.info().status, job.info().reason, server.keys) == ("parked", "failed", [])
+    assert "the request has another" in str(job.info().error)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("error, outcome", [(ConnectionError, EffectUnresolvedError), (NotPerformed, NotPerformed)])
+def test_declared_error_after_a_success_is_an_unknown_outcome(
+    app: App, server: Server, is_async: bool, error: type[Exception], outcome: type[Exception]
+) -> None:
+    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    def ship() -> None:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, client.build_request("POST", server.url))
+        raise error
+
+    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    async def ship_async() -> None:
+        async with httpx.AsyncClient(verify=TLS) as client:
+            await http.send_async(client, client.build_request("POST", server.url))
+        raise error
+
+    server.script = [200]
+    with pytest.raises(outcome):
+        asyncio.run(ship_async()) if is_async else ship()
 
 
 def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> None:

@@ -331,3 +331,27 @@ def test_second_helper_in_an_attempt_raises(app: App, clock: ManualClock, server
 
     assert (job.info().reason, len(server.envelopes)) == ("uncertain", 1)
     assert "has already called smtp.send()" in str([event.error for event in app.journal.history(job.info().key or "")])
+
+
+@pytest.mark.parametrize("fault, status", [("550 no such user", "parked"), ("450 mailbox busy", "waiting")])
+def test_refused_recipient_can_be_declared_permanent(app: App, server: Server, fault: str, status: str) -> None:
+    @app.effect(permanent=smtplib.SMTPRecipientsRefused)
+    def greet() -> str:
+        return smtp.send(server.connect, new_message())
+
+    server.faults = {STEPS["RCPT"]: fault}
+    job = submit_call(app, greet)
+    app.recover()
+
+    assert job.info().status == status
+    assert fault in str(job.info().error)
+
+
+def test_declared_error_after_the_message_is_an_unknown_outcome(app: App, server: Server) -> None:
+    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    def greet() -> None:
+        smtp.send(server.connect, new_message())
+        raise ConnectionError
+
+    with pytest.raises(EffectUnresolvedError):
+        greet()
