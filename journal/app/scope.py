@@ -19,6 +19,7 @@ from journal._core.jobs.replay import Turn
 from journal._core.requests import Steps, Suspended
 from journal.app.functions import mark_async
 from journal.app.session import Session, Sessions
+from journal.app.tasks import HandlerTasks
 from journal.errors import mark_escaped, mark_misuse
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -37,6 +38,7 @@ class JobScope(msgspec.Struct):
         coroutines: The coroutine of each async call, with the name of the call.
         has_branches: Whether another task or thread has made a call.
         tasks: The tasks of those branches.
+        all_tasks: All tasks of an async handler.
         is_closed: Whether the handler and its branches can make no more calls.
         is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
     """
@@ -49,6 +51,7 @@ class JobScope(msgspec.Struct):
     coroutines: list[tuple[str, Coroutine[Any, Any, Any]]] = []
     has_branches: bool = False
     tasks: set[asyncio.Task[Any]] = set()
+    all_tasks: HandlerTasks = msgspec.field(default_factory=HandlerTasks)
     is_closed: bool = False
     is_leaving_hooks: bool = False
 
@@ -71,7 +74,8 @@ class JobScope(msgspec.Struct):
         execution.running.add(turn)  # The generator starts in a later iteration of the loop.
         token = _current.set(_InsideCall(self.sessions))
         try:
-            return self._unwrap(await self.session.runtime.driver().run_detached(steps))
+            with self.all_tasks.calling():
+                return self._unwrap(await self.session.runtime.driver().run_detached(steps))
         except asyncio.CancelledError:
             execution.note_cancelled(turn)
             raise

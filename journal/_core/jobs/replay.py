@@ -97,6 +97,7 @@ class Replay:
         outcomes: For each call that had an outcome when the execution began, the position of that outcome.
         blocked: The calls in progress that are waits, or are delayed by a limit.
         progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
+        may_call: Returns whether a branch may make another call although none of the calls in progress returns.
     """
 
     def __init__(self, app: AppContext, check: Callable[[], None]) -> None:
@@ -108,6 +109,7 @@ class Replay:
         self.outcomes: dict[CallId, int] = {}
         self.turns: set[Turn] = set()
         self.blocked: dict[Turn, Wait] = {}
+        self.may_call: Callable[[], bool] = lambda: True
         self._now = app.ctx.monotonic
         self._lock = app.new_lock()
         self._check = check
@@ -200,11 +202,13 @@ class Replay:
         """Wait until every required effect is reached. If that does not happen, return one that is missing.
 
         The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
-        to reach the missing effect.
+        to reach the missing effect. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
         """
         while (call := self._first(self.required)) is not None:
             self._check()
             if not turn.can_block or (turn.is_main and call.is_main):
+                return Missing(call, is_certain=True)
+            if not call.is_main and self._has_stalled(turn, QUIET_SECONDS + call.age / 1e9) and self._is_stuck(turn):
                 return Missing(call, is_certain=True)
             if self._has_stalled(turn, patience + call.age / 1e9):
                 return Missing(call, is_certain=False)
@@ -227,6 +231,12 @@ class Replay:
         finally:
             with self._lock:
                 self._held_back.discard(turn)
+
+    def _is_stuck(self, turn: Turn) -> bool:
+        """Return whether every branch is held back like `turn`, or is waiting for one that is."""
+        with self._lock:
+            is_all_held_back = len(self.turns) == len(self._held_back) + (turn in self.turns)
+        return is_all_held_back and not self.may_call()
 
     def _has_stalled(self, turn: Turn, seconds: float) -> bool:
         return self._now() >= max(turn.started_at, self.progress_at) + seconds

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from journal._codec.payloads import ValueRejectedError
 from journal._core.jobs.changes import Ending
@@ -96,12 +96,14 @@ class Runner:
             with self._in_job():
                 operation = await session.run_async(self._begin())
                 with self._hooks():
+                    self._track_tasks()
                     value = await self._definition.call(operation)
                     execution.has_returned = True
                     await asyncio.sleep(0)  # Let cancelled calls end, and new tasks reach their first call.
                     if self._has_more_to_check():
                         turn = self._scope.new_turn(is_async=True)
-                        await session.run_async(execution.conclude(turn, saves_notes=self._will_repeat()))
+                        with self._scope.all_tasks.calling():
+                            await session.run_async(execution.conclude(turn, saves_notes=self._will_repeat()))
                     self._keep(value)
         except GeneratorExit:
             raise
@@ -111,6 +113,11 @@ class Runner:
         if (await self._finish_async()).event == "complete" and self._will_repeat():
             self._reset(is_repeat=True)
             await self.run_async()
+
+    def _track_tasks(self) -> None:
+        tasks = self._scope.all_tasks
+        tasks.start(cast("asyncio.Task[Any]", self._scope.main))
+        self.execution.replay.may_call = tasks.may_call
 
     def _has_more_to_check(self) -> bool:
         scope = self._scope

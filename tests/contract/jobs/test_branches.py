@@ -349,13 +349,61 @@ def test_new_effect_waits_for_a_slow_branch(site: Site, app: App) -> None:
 
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("second", ["refund", "nothing"])
+def test_job_is_parked_without_a_retry_if_no_task_can_reach_the_effect(site: Site, second: str) -> None:
+    app = site.deploy(wait_timeout=3600)
+    effects = {"ship": [site.async_effect("ship")], "refund": [site.async_effect("refund")], "nothing": []}
+    choose = Stub("ship", second)
+    listeners = []
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        listeners.append(asyncio.create_task(asyncio.Event().wait()))
+        await asyncio.gather(*(effect() for effect in effects[choose()]))
+        if choose.count == 1:
+            raise Boom
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, choose.count) == (DIVERGED, ["ship"], 2)
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("delay", ["timer", "thread", "future"])
+def test_new_effect_waits_for_a_task_that_is_much_slower_in_the_replay(site: Site, app: App, delay: str) -> None:
+    charge, ship = site.async_effect("charge"), site.async_effect("ship")
+
+    async def slow() -> None:
+        if delay == "timer":
+            await asyncio.sleep(0.25)
+        elif delay == "thread":
+            await asyncio.to_thread(threading.Event().wait, 0.25)
+        else:
+            await asyncio.get_running_loop().run_in_executor(None, threading.Event().wait, 0.25)
+        await charge()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if not site.done:
+            await asyncio.gather(charge())
+            raise Boom
+        await asyncio.gather(slow(), ship())
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["charge", "ship"])
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("second", ["refund", "nothing"])
 def test_branch_that_never_arrives_is_retried_once_and_then_parks(site: Site, second: str) -> None:
     app = site.deploy(wait_timeout=0.05)
     effects = {"ship": [site.async_effect("ship")], "refund": [site.async_effect("refund")], "nothing": []}
     choose = Stub("ship", second)
+    readers = []
 
     @app.handler
     async def fulfil(order: int) -> None:
+        readers.append(asyncio.create_task(asyncio.StreamReader().readline()))
         await asyncio.gather(*(effect() for effect in effects[choose()]))
         if choose.count == 1:
             raise Boom

@@ -1,0 +1,94 @@
+"""The asyncio tasks of one execution, including those that have made no call yet."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from contextvars import ContextVar
+from types import CodeType
+from typing import Any, Final
+
+Task = asyncio.Task[Any]
+
+_EVENT_WAIT: Final = asyncio.Event.wait.__code__
+_SLEEP: Final = asyncio.sleep.__code__
+_TO_THREAD: Final = asyncio.to_thread.__code__
+
+
+class HandlerTasks:
+    """Tracks the tasks that a handler creates, directly or through its other tasks.
+
+    asyncio reports a new task only to the loop's task factory. If the application has set a factory of its own, that
+    stays in place, and only the handler's own task is known.
+    """
+
+    def __init__(self) -> None:
+        self._in_call: set[Task | None] = set()
+        self._creators: dict[Task, Task | None] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def start(self, main: Task) -> None:
+        """Track the handler's own task, which is the current one, and the tasks that inherit its context."""
+        loop = self._loop = main.get_loop()
+        if loop.get_task_factory() is None:
+            loop.set_task_factory(_create_task)
+        self._creators[main] = None
+        _tracker.set(self)
+
+    @contextlib.contextmanager
+    def calling(self) -> Iterator[None]:
+        """Note that the current task awaits a call. The tasks that the call creates are not the handler's."""
+        task = asyncio.current_task()
+        self._in_call.add(task)
+        token = _tracker.set(None)
+        try:
+            yield
+        finally:
+            self._in_call.discard(task)
+            with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+                _tracker.reset(token)
+
+    def add(self, task: Task) -> None:
+        """Track a task that the current task has created, until it is done."""
+        self._creators[task] = asyncio.current_task(task.get_loop())
+        task.add_done_callback(self._creators.pop)
+
+    def may_call(self) -> bool:
+        """Return whether a task may make another call although none of the calls in progress returns."""
+        if self._loop is None or self._loop.get_task_factory() is not _create_task:
+            return True
+        creators = self._creators.copy()
+        parents = set(creators.values())
+        others = creators.keys() - self._in_call
+        return not all(_waits_for_tasks(task, has_children=task in parents) for task in others)
+
+
+_tracker: Final[ContextVar[HandlerTasks | None]] = ContextVar("journal_tasks", default=None)
+"""Receives the tasks that the current code creates. It is `None` outside a handler, and inside its calls."""
+
+
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    if tasks := _tracker.get():
+        tasks.add(task)
+    return task
+
+
+def _waits_for_tasks(task: Task, *, has_children: bool) -> bool:
+    """Return whether a task seems to wait for another task, and not for a timer, a thread or a socket."""
+    chain = set(_await_chain(task))
+    if _SLEEP in chain or _TO_THREAD in chain:
+        return False
+    if has_children:
+        return True
+    is_socket = any(code.co_name in ("receive", "send") for code in chain)  # The sockets of AnyIO wait for events.
+    return _EVENT_WAIT in chain and not is_socket
+
+
+def _await_chain(task: Task) -> Iterator[CodeType]:
+    """Yield the code of each coroutine in which a task is suspended."""
+    awaited: Any = task.get_coro()
+    while hasattr(awaited, "cr_code"):
+        yield awaited.cr_code
+        awaited = awaited.cr_await
