@@ -8,6 +8,7 @@ import functools
 import inspect
 import os
 import threading
+import time
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar, cast
@@ -29,6 +30,13 @@ JobBuild = Callable[[Execution, Turn], Steps[Any]]
 DirectBuild = Callable[[Session], Steps[Any]]
 """Returns the generator for a call outside a job."""
 
+# A branch is in an endless loop if it makes very many calls after its execution has ended, or several for a long time.
+_LOOP_MANY_CALLS: Final = 10_000
+_LOOP_SEVERAL_CALLS: Final = 5
+_LOOP_SECONDS: Final = 5
+_LOOP_PAUSE_SECONDS: Final = 1
+"""How long each further call takes. No exception ends such a loop, so it can only be slowed down."""
+
 
 class JobScope(msgspec.Struct):
     """The execution that the current code belongs to.
@@ -40,6 +48,7 @@ class JobScope(msgspec.Struct):
         tasks: The tasks of those branches.
         all_tasks: All tasks of an async handler.
         is_closed: Whether the handler and its branches can make no more calls.
+        is_looping: Whether a branch keeps catching the suspension and calling again.
         is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
     """
 
@@ -53,10 +62,15 @@ class JobScope(msgspec.Struct):
     tasks: set[asyncio.Task[Any]] = set()
     all_tasks: HandlerTasks = msgspec.field(default_factory=HandlerTasks)
     is_closed: bool = False
+    is_looping: bool = False
     is_leaving_hooks: bool = False
 
     def call(self, build: JobBuild) -> Any:
         """Run a call in this thread. Calls nested inside it do not belong to the job."""
+        if self._detect_loop():
+            if current_task() is None:
+                time.sleep(_LOOP_PAUSE_SECONDS)
+            raise self._suspension()
         turn = self.new_turn(is_async=False)
         steps = self._enter(build, turn)
         token = _current.set(_InsideCall(self.sessions))
@@ -68,6 +82,9 @@ class JobScope(msgspec.Struct):
 
     async def call_async(self, build: JobBuild) -> Any:
         """Run a call for the current task."""
+        if self._detect_loop():
+            await asyncio.sleep(_LOOP_PAUSE_SECONDS)
+            raise self._suspension()
         execution = self.execution
         turn = self.new_turn(is_async=True)
         steps = self._enter(build, turn)
@@ -84,6 +101,29 @@ class JobScope(msgspec.Struct):
                 _current.reset(token)
             execution.running.discard(turn)
             execution.replay.end(turn)
+
+    def _detect_loop(self) -> bool:
+        """Count a call. If its branch keeps calling after the suspension, park the job and return true."""
+        execution = self.execution
+        if not execution.endings:
+            return False
+        now = self.session.ctx.monotonic()
+        count, since = _late_calls.get((0, now))
+        _late_calls.set((count + 1, since))
+        if count < _LOOP_MANY_CALLS and (count < _LOOP_SEVERAL_CALLS or now < since + _LOOP_SECONDS):
+            return False
+        if not self.is_looping:
+            job = execution.job
+            error = RuntimeError(
+                f"handler {job.handler!r} keeps catching the BaseException that suspends its job, and calling again; "
+                "catch only Exception, and with tenacity, retry only on retry_if_exception_type()"
+            )
+            execution.park("failed", error)
+            self.is_looping = True
+            self.session.handle.log.emit(
+                "error", "suspension_caught", handler=job.handler, op_id=job.op_id, error=str(error)
+            )
+        return True
 
     def new_turn(self, *, is_async: bool) -> Turn:
         """Return the turn for a call by the current task or thread."""
@@ -137,6 +177,8 @@ class _InsideCall(msgspec.Struct, frozen=True):
 
 
 _current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal_job", default=None)
+_late_calls: Final[ContextVar[tuple[int, float]]] = ContextVar("journal_late_calls")
+"""The number of calls that a branch has made since its job was suspended, and the monotonic time of the first."""
 
 
 def enter_job(scope: JobScope) -> None:

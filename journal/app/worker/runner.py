@@ -231,6 +231,8 @@ class Runner:
 
     def is_stuck(self) -> bool:
         """Return whether the job was suspended long ago and makes no call, but the handler has still not unwound."""
+        if self._scope.is_looping and not self._scope.is_closed:
+            return not self.execution.running
         if self._suspended_at is None or self._scope.is_closed:
             return False
         if self.execution.running:

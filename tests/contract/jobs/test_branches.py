@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
+from journal.app import scope
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -482,3 +483,33 @@ def test_other_async_calls_must_be_awaited_too(site: Site, app: App, method: str
     site.recover()
     assert status(job) == ("parked", "failed")
     assert "add await" in job.info().error
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_handler_that_keeps_catching_its_suspension_is_parked(
+    site: Site, monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    monkeypatch.setattr(scope, "_LOOP_SECONDS", 0)
+    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    app = site.deploy(concurrency=2)
+    may_end, has_ended = threading.Event(), threading.Event()
+
+    def plain(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                app.sleep("survey", 60)
+        has_ended.set()
+
+    async def coroutine(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                await app.sleep_async("survey", 60)
+        has_ended.set()
+
+    job = app.handler(name="fulfil")(coroutine if is_async else plain).submit(1, id="a")
+    site.recover()
+    may_end.set()
+    assert has_ended.wait(TIMEOUT_SECONDS)
+    assert status(job) == ("parked", "failed")
+    assert "keeps catching the BaseException" in job.info().error
+    assert site.logger.only("suspension_caught").values["op_id"] == "a"
