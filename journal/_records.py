@@ -369,6 +369,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         is_keyed: Whether the function was declared with `key=`.
         arguments: An effect's arguments, as a JSON object.
         generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
+        runs: The attempts. For a wait, how many executions in a row have started a new wait in place of the last one.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
         pinned: `failed`, `uncertain` or `pruned` if the handler continued past that outcome. Replays then get the same
             outcome and `error`, even if an operator has resolved the effect since, or its tombstone is gone.

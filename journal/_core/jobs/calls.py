@@ -221,7 +221,8 @@ class JobCall(AppCall):
         if errors.is_misuse(cause):
             raise execution.park("failed", cause)
         if self._budget.allows_run():
-            raise execution.back_off(self.policy.retry, self._budget.runs(), cause, effect=self.call.encoded_key)
+            runs = self._budget.runs()
+            raise execution.retry_call(self._record, self.policy.retry, runs, cause, effect=self.call.encoded_key)
         return self._after_last_attempt(state, cause)
 
     def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:

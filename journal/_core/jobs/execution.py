@@ -365,6 +365,32 @@ class Execution(Recorder):
         due_at = self.ctx.now() + nanoseconds(retry.delay(used, self.app.random()))
         return self.wait("retry", error, due_at=due_at, **fields)
 
+    def retry_call(self, call: CallRecord, retry: Retry, runs: int, error: BaseException, **fields: Any) -> Suspended:
+        """Act like `back_off` for a failed call. Its failures under keys that the job no longer uses count too."""
+        abandoned = self._abandoned_failures(call)
+        if not abandoned or retry.allows(runs + abandoned):
+            return self.back_off(retry, runs + abandoned, error, **fields)
+        problem = RuntimeError(
+            f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
+            f"make random values and times in a step of their own; the last attempt raised {self._text(error)}"
+        )
+        return self.park("retries-exhausted", problem, **fields)
+
+    def _abandoned_failures(self, call: CallRecord) -> int:
+        """Count the failed calls of a function that were recorded after the last one that this execution has reached."""
+        earlier = {name: row for name, row in self.calls.copy().items() if first_position(row) < self.claim.position}
+        if call_id(call) in earlier:  # Its key is stable. Other branches may just not have reached their calls yet.
+            return 0
+        count = 0
+        for name, row in reversed(earlier.items()):
+            other = row.record
+            if (other.kind, other.name) != (call.kind, call.name):
+                continue
+            if name not in self.replay.unreached:
+                break
+            count += other.error is not None and not other.pinned and other.generation == self.job.generation
+        return count
+
     def postpone(self, error: BaseException) -> Suspended:
         """Make the job wait briefly after a storage error, without using up any of its retries."""
         return self.wait("storage-error", error, due_at=self.ctx.now() + nanoseconds(_STORAGE_DELAY_SECONDS))

@@ -22,12 +22,14 @@ class History:
         calls: The last known record of each call. The execution keeps it up to date.
         results: By call, the row of the effect's last event, of the step's result or of the finished job that it
             waited for, as of the start of the execution.
+        last_wait: The wait that earlier executions started last, or `None`.
     """
 
     def __init__(self, job: JobRecord) -> None:
         self.calls: dict[CallId, Row[CallRecord]] = {}
         self.results: dict[CallId, Row[Any]] = {}
         self.inbox = topics.Inbox(key_of(job))
+        self.last_wait: CallRecord | None = None
         self._job = job
         self._by_arguments: dict[tuple[str, bytes | None], list[CallRecord]] = {}
 
@@ -55,7 +57,8 @@ class History:
             if call.sources[0] in finished:
                 self.results[call_id(call)] = finished[call.sources[0]]
 
-        if any(call.kind == "wait" for call in calls):
+        self.last_wait = next((call for call in reversed(calls) if call.kind == "wait"), None)
+        if self.last_wait is not None:
             self.inbox.read(reader)
 
     def remember(self, row: Row[CallRecord]) -> None:

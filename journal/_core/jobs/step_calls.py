@@ -105,7 +105,7 @@ class JobStep:
         if is_exhausted:
             raise execution.park("retries-exhausted", error)
         if not isinstance(error, errors.RetryAfter):
-            raise execution.back_off(retry, fields["runs"], error)
+            raise execution.retry_call(self._record, retry, fields["runs"], error)
 
     def _failure(self) -> errors.EffectFailedError:
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -29,6 +29,9 @@ from journal.errors import WaitTimeoutError, error_text
 FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
 """Reads jobs, and raises `JobNotFoundError` if one does not exist."""
 
+_RENAMES_MAX: Final = 4
+"""How many executions in a row may start a new wait in place of the last one. A deployment can cause one of them."""
+
 
 class _ValueArrived(BaseException):
     """Rejects the expiry of a wait, because a value was delivered just before."""
@@ -50,7 +53,23 @@ def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any,
     yield from execution.reach(turn, call)
     if known is None:
         execution.stop_if_dry()
+        call = _count_renames(execution, call)
     return execution.history.record_of(call) or call
+
+
+def _count_renames(execution: Execution, call: CallRecord) -> CallRecord:
+    """Return the record of a new wait. Park the job if its name changes in every execution, so that it never ends."""
+    last, generation = execution.history.last_wait, execution.job.generation
+    if last is None or call_id(last) not in execution.replay.unreached:
+        return call
+    renames = last.runs + 1 if last.generation == generation else 1
+    if renames > _RENAMES_MAX:
+        error = RuntimeError(
+            f"a wait has a new name in each execution ({last.name!r}, then {call.name!r}), so it starts again each "
+            "time; use a name without random values or the current time"
+        )
+        raise execution.park("failed", error)
+    return replace(call, runs=renames, generation=generation)
 
 
 def _is_due(execution: Execution, call: CallRecord) -> bool:

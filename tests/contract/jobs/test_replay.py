@@ -328,3 +328,56 @@ def test_extra_replay_sees_the_failures_that_the_handler_caught(isolate_app: Any
     job = fulfil.submit(1, id="a")
     app.recover()
     assert (job.result(), send.count) == ("done", 1)
+
+
+@pytest.mark.parametrize("kind", ["step", "effect"])
+def test_failing_call_with_a_random_key_uses_up_its_attempts(site: Site, app: App, kind: str) -> None:
+    times = []
+
+    @getattr(app, kind)(key=lambda request: request, retry=Retry(attempts=3, jitter=False))
+    def ask(request: str) -> None:
+        if request != "fixed":
+            times.append(site.clock() // 10**9)
+            raise NotPerformed
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        ask("fixed")
+        app.sleep("pause", 0)
+        ask(str(uuid.uuid4()))
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), [time - times[0] for time in times]) == (("parked", "retries-exhausted"), [0, 1, 3])
+    assert "with a new key in each execution" in job.info().error
+    job.retry()
+    site.run()
+    assert len(times) == 6
+
+
+def test_sleep_with_a_random_name_parks_the_job(site: Site, app: App) -> None:
+    @app.handler
+    def fulfil(order: int) -> None:
+        app.sleep(f"until-{uuid.uuid4()}", 5)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert status(job) == ("parked", "failed")
+    assert "a wait has a new name in each execution" in job.info().error
+    job.retry()
+    assert site.recover().waiting == 1
+
+
+def test_sleeps_that_were_renamed_once_start_again(site: Site, app: App) -> None:
+    names = ["old"]
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        for day in range(7):
+            app.sleep(f"{names[-1]}-{day}", 5)
+        names.append("new")
+        app.sleep("survey", 5)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert status(job) == COMPLETED
