@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 from collections.abc import Iterator
 from contextvars import ContextVar
-from types import CodeType
 from typing import Any, Final
 
 Task = asyncio.Task[Any]
@@ -63,9 +63,23 @@ class HandlerTasks:
         others = creators.keys() - self._in_call
         return not all(_waits_for_tasks(task, has_children=task in parents) for task in others)
 
+    def sleeps(self) -> dict[Task, float]:
+        """Return the tasks that are in `asyncio.sleep` and were not cancelled, with the whole length of each sleep."""
+        return {
+            task: inspect.getcoroutinelocals(coroutine).get("delay", 0)
+            for task in self._creators.copy().keys() - self._in_call
+            for coroutine in _await_chain(task)
+            if coroutine.cr_code is _SLEEP and not task.cancelling()
+        }
+
 
 _tracker: Final[ContextVar[HandlerTasks | None]] = ContextVar("journal_tasks", default=None)
 """Receives the tasks that the current code creates. It is `None` outside a handler, and inside its calls."""
+
+
+def describe_task(task: Task) -> str:
+    """Return the names of a task and of its coroutine."""
+    return f"{task.get_name()} ({getattr(task.get_coro(), '__qualname__', 'unknown')})"
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
@@ -77,7 +91,7 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
 
 def _waits_for_tasks(task: Task, *, has_children: bool) -> bool:
     """Return whether a task seems to wait for another task, and not for a timer, a thread or a socket."""
-    chain = set(_await_chain(task))
+    chain = {coroutine.cr_code for coroutine in _await_chain(task)}
     if _SLEEP in chain or _TO_THREAD in chain:
         return False
     if has_children:
@@ -86,9 +100,9 @@ def _waits_for_tasks(task: Task, *, has_children: bool) -> bool:
     return _EVENT_WAIT in chain and not is_socket
 
 
-def _await_chain(task: Task) -> Iterator[CodeType]:
-    """Yield the code of each coroutine in which a task is suspended."""
+def _await_chain(task: Task) -> Iterator[Any]:
+    """Yield the coroutines in which a task is suspended, from the outermost one."""
     awaited: Any = task.get_coro()
     while hasattr(awaited, "cr_code"):
-        yield awaited.cr_code
+        yield awaited
         awaited = awaited.cr_await

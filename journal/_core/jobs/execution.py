@@ -449,7 +449,9 @@ class Execution(Recorder):
         return True
 
     def has_unfinished_work(self) -> bool:
-        """Return whether a call is in progress that the end of the handler does not drop, as it does a wait."""
+        """Return whether a call or timer is in progress that the end of the handler does not drop, as it does a wait."""
+        if self.replay.waits_for_timer():
+            return True
         waits = self.replay.blocked.copy().values()
         return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits)
 

@@ -33,6 +33,8 @@ UNRECORDED: Final[Rank] = (math.inf, math.inf)
 """The rank of a call that has no outcome yet. It starts after the recorded calls in progress have returned."""
 QUIET_SECONDS: Final = 1.0
 """How long a branch may take between two calls before the execution counts as idle."""
+TIMER_SECONDS: Final = 5.0
+"""How long branches that are in `asyncio.sleep` can keep a job from being suspended or completed."""
 _CHECK_SECONDS: Final = 0.1
 """How often a call that waits for other branches checks whether to give up."""
 
@@ -98,6 +100,7 @@ class Replay:
         blocked: The calls in progress that are waits, or are delayed by a limit.
         progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
         may_call: Returns whether a branch may make another call although none of the calls in progress returns.
+        is_sleeping: Returns whether a branch is in an `asyncio.sleep` of at most `TIMER_SECONDS`.
     """
 
     def __init__(self, app: AppContext, check: Callable[[], None]) -> None:
@@ -110,6 +113,8 @@ class Replay:
         self.turns: set[Turn] = set()
         self.blocked: dict[Turn, Wait] = {}
         self.may_call: Callable[[], bool] = lambda: True
+        self.is_sleeping: Callable[[], bool] = lambda: False
+        self._timers_end_at: float | None = None
         self._now = app.ctx.monotonic
         self._lock = app.new_lock()
         self._check = check
@@ -259,6 +264,7 @@ class Replay:
         """Note that a call no longer waits."""
         with self._lock:
             if self.blocked.pop(turn, None):
+                self._timers_end_at = None
                 self._wake_poller()
 
     def is_poller(self, turn: Turn) -> bool:
@@ -274,9 +280,17 @@ class Replay:
         """Return whether a call is in progress that is not blocked."""
         return len(self.turns) > len(self.blocked)
 
+    def waits_for_timer(self) -> bool:
+        """Return whether the execution should go on because a branch is sleeping, and may then make a call."""
+        if not self.is_sleeping():
+            return False
+        now = self._now()
+        self._timers_end_at = self._timers_end_at or now + TIMER_SECONDS
+        return now < self._timers_end_at + QUIET_SECONDS
+
     def is_idle(self, turn: Turn) -> bool:
         """Return whether the job should be suspended now, given that `turn` is blocked."""
-        if self.is_busy():
+        if self.is_busy() or self.waits_for_timer():
             return False
         with self._lock:
             ages = [call.age / 1e9 for call in self.unreached.values() if not call.is_main]

@@ -13,7 +13,7 @@ from journal._core.jobs.changes import Ending
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.queue import Claim
 from journal._core.jobs.reading import info_of
-from journal._core.jobs.replay import QUIET_SECONDS
+from journal._core.jobs.replay import QUIET_SECONDS, TIMER_SECONDS
 from journal._core.requests import Steps, Suspended
 from journal._core.validation import describe_mistake
 from journal._job_keys import Topic
@@ -21,6 +21,7 @@ from journal._limits import VALUE_BYTES_MAX
 from journal._runtime.threads import call_on_loop
 from journal.app.scope import JobScope, enter_job
 from journal.app.session import Session, Sessions
+from journal.app.tasks import describe_task
 from journal.errors import error_text, mark_misuse, traceback_text
 
 _STUCK_SECONDS: Final = 5
@@ -100,11 +101,12 @@ class Runner:
                     value = await self._definition.call(operation)
                     execution.has_returned = True
                     await asyncio.sleep(0)  # Let cancelled calls end, and new tasks reach their first call.
-                    if self._has_more_to_check():
+                    if self._has_more_to_check() or self._scope.all_tasks.sleeps():
                         turn = self._scope.new_turn(is_async=True)
                         with self._scope.all_tasks.calling():
                             await session.run_async(execution.conclude(turn, saves_notes=self._will_repeat()))
                     self._keep(value)
+                    self._report_sleeping_tasks()
         except GeneratorExit:
             raise
         except BaseException:
@@ -118,6 +120,17 @@ class Runner:
         tasks = self._scope.all_tasks
         tasks.start(cast("asyncio.Task[Any]", self._scope.main))
         self.execution.replay.may_call = tasks.may_call
+        if not self._is_dry:
+            self.execution.replay.is_sleeping = lambda: any(delay <= TIMER_SECONDS for delay in tasks.sleeps().values())
+
+    def _report_sleeping_tasks(self) -> None:
+        """Warn about the tasks whose `asyncio.sleep` outlasts the execution, because they can make no more calls."""
+        if self._is_dry or self._is_repeat:
+            return
+        job = self.execution.job
+        for task in self._scope.all_tasks.sleeps():
+            fields = {"handler": job.handler, "op_id": job.op_id, "task": describe_task(task)}
+            self._session.handle.log.emit("warning", "task_dropped", **fields)
 
     def _has_more_to_check(self) -> bool:
         scope = self._scope
@@ -221,7 +234,9 @@ class Runner:
     # A suspension ends the branch that meets it. The handler may be waiting for that branch, as with `Queue.join`.
 
     def _note_suspension(self) -> None:
-        scope = self._scope
+        scope, endings = self._scope, self.execution.endings
+        if len(endings) == 1 and _is_durable_wait(endings[0]):
+            self._report_sleeping_tasks()
         if self._suspended_at is not None or not scope.has_branches:
             return
         self._suspended_at = self._session.ctx.monotonic()

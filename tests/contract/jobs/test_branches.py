@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
+from journal._core.jobs import replay
 from journal.app import scope
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -513,3 +514,55 @@ def test_handler_that_keeps_catching_its_suspension_is_parked(
     assert status(job) == ("parked", "failed")
     assert "keeps catching the BaseException" in job.info().error
     assert site.logger.only("suspension_caught").values["op_id"] == "a"
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("style", ["gather", "main", "forget"])
+def test_call_after_a_short_asyncio_sleep_is_not_dropped(site: Site, app: App, style: str) -> None:
+    ask = site.async_effect("ask")
+    tasks = []
+
+    async def ask_later() -> None:
+        await asyncio.sleep(0.3)
+        await ask()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if style == "gather":
+            await asyncio.gather(ask_later(), app.wait_for_async("approval"))
+        elif style == "main":
+            approval = asyncio.ensure_future(app.wait_for_async("approval"))
+            await ask_later()
+            await approval
+        else:
+            tasks.append(asyncio.create_task(ask_later()))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED if style == "forget" else ("waiting", "event"), ["ask"])
+    assert site.logger.named("task_dropped") == []
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("seconds", [0.01, 3600])
+def test_task_that_keeps_sleeping_is_dropped_with_a_warning(
+    site: Site, monkeypatch: pytest.MonkeyPatch, seconds: float, waits: bool
+) -> None:
+    monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    tasks = []
+
+    async def heartbeat() -> None:
+        while tasks:  # noqa: ASYNC110 - the mistake under test
+            await asyncio.sleep(seconds)
+
+    @site.app.handler
+    async def fulfil(order: int) -> None:
+        tasks.append(asyncio.create_task(heartbeat()))
+        if waits:
+            await site.app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == (("waiting", "event") if waits else COMPLETED)
+    assert "heartbeat" in site.logger.only("task_dropped").values["task"]
