@@ -212,4 +212,6 @@ def mismatch(error: Any, path: Path = ()) -> TypeMismatchError:
     elif type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
         first = error.errors()[0]
         problem, location = f"{error.title} failed validation ({first['type']})", format_path((*path, *first["loc"]))
+        if first["type"] == "missing" and first["loc"]:  # The name comes from the model, not from the input.
+            problem += f" for field {first['loc'][-1]!r}"
     return TypeMismatchError(f"{problem} at {location}")

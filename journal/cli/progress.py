@@ -11,10 +11,19 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from rich.console import Console
-from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
+from rich.progress import (
+    BarColumn,
+    MofNCompleteColumn,
+    Progress,
+    ProgressColumn,
+    TaskProgressColumn,
+    TextColumn,
+    TimeElapsedColumn,
+)
 
 ProgressCallback = Callable[[int], None]
 """Called with the number of items completed so far."""
+_Update = Callable[[int, int | None], None]
 
 _UPDATE_SECONDS: Final = 0.1
 """Limits the update rate, because updating the bar costs more than processing a record."""
@@ -30,22 +39,35 @@ def progress(description: str, total: int | None = None, *, hidden: bool = False
 
     The bar is also hidden if stderr is not a terminal, or if stdout is a pipe, because a pager may be using the terminal.
     """
+    with _bar(description, total, TaskProgressColumn(), hidden=hidden) as update:
+        yield ignore_progress if update is None else lambda done: update(done, total)
+
+
+@contextlib.contextmanager
+def counted_progress(description: str, *, hidden: bool = False) -> Iterator[_Update | None]:
+    """Act like `progress`, but show a count. The callback also takes the total, and is `None` if the bar is hidden."""
+    with _bar(description, None, MofNCompleteColumn(), hidden=hidden) as update:
+        yield update
+
+
+@contextlib.contextmanager
+def _bar(description: str, total: int | None, amount: ProgressColumn, *, hidden: bool) -> Iterator[_Update | None]:
     if hidden or not sys.stderr.isatty() or _is_piped():
-        yield ignore_progress
+        yield None
         return
-    columns = (TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), TimeElapsedColumn())
+    columns = (TextColumn("{task.description}"), BarColumn(), amount, TimeElapsedColumn())
     console = Console(stderr=True, soft_wrap=True)  # Let the terminal wrap long lines.
     bar = Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
     with bar:
         task = bar.add_task(description, total=total)
         next_at = 0.0
 
-        def on_progress(done: int) -> None:
+        def on_progress(done: int, total: int | None) -> None:
             nonlocal next_at
             now = time.monotonic()
             if now >= next_at:
                 next_at = now + _UPDATE_SECONDS
-                bar.update(task, completed=done)
+                bar.update(task, completed=done, total=total)
 
         yield on_progress
 

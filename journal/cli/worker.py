@@ -12,9 +12,10 @@ from typing import Annotated
 
 import typer
 
-from journal import App
-from journal.cli.common import EXIT_FOUND, AsJson, fail, handle_errors, print_json, print_line
-from journal.cli.progress import progress
+from journal import App, Finding
+from journal._core.maintenance.failures import mask_varying
+from journal.cli.common import EXIT_FOUND, AsJson, fail, format_count, handle_errors, print_json, print_line
+from journal.cli.progress import counted_progress
 
 _Target = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
 
@@ -72,20 +73,33 @@ def check(target: _Target, as_json: AsJson = False) -> None:
     absolute one.
     """
     app = import_app(target)
-    with handle_errors(), progress("replaying jobs", hidden=as_json) as on_progress:
+    with handle_errors(), counted_progress("replaying jobs", hidden=as_json) as on_progress:
         try:
-            findings = list(app.check(progress=lambda done, _: on_progress(done)))
+            findings = list(app.check(progress=on_progress))
         except (TypeError, ValueError) as error:
             fail(str(error))
-    for finding in findings:
-        if as_json:
+    if as_json:
+        for finding in findings:
             print_json(finding)
-        else:
-            print_line(finding.problem)
+    else:
+        _print_findings(findings)
     if findings:
         raise typer.Exit(EXIT_FOUND)
-    if not as_json:
-        print_line("no problems found")
+
+
+def _print_findings(findings: list[Finding]) -> None:
+    """Print one example of each cause, and the total."""
+    groups: dict[object, list[Finding]] = {}
+    for finding in findings:
+        text = finding.problem
+        if finding.id is not None:
+            text = mask_varying(text.replace(repr(finding.id), "*"), {finding.id})
+        groups.setdefault((finding.handler, text), []).append(finding)
+    for first, *others in groups.values():
+        print_line(first.problem)
+        if others:
+            print_line(f"  and {format_count(len(others), 'similar job')}; --json lists them all")
+    print_line(f"{format_count(len(findings), 'problem')} found" if findings else "no problems found")
 
 
 def import_app(target: str) -> App:

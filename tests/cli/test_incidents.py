@@ -146,6 +146,18 @@ def test_diverged_job_is_shown_and_accepted(collector: Collector, command: Comma
     assert command("check service:app").stdout == "no problems found\n"
 
 
+def test_check_prints_one_example_of_each_cause(collector: Collector, command: Command) -> None:
+    for job_id in ("ann", "bob", "eve"):
+        collector.submit(job_id, **{"await": "receipt"})
+    collector.app.recover()
+    collector.method = "debit"
+
+    example, *rest = command("check service:app", 1).stdout.splitlines()
+
+    assert example.startswith("job 'ann' of handler 'collect' would be parked (diverged)")
+    assert rest == ["  and 2 similar jobs; --json lists them all", "3 problems found"]
+
+
 def test_schedule_is_run_and_cancelled_with_its_children(collector: Collector, command: Command) -> None:
     collector.due = ["a"]
     collector.admin.pause("handler", "collect", actor="ann", reason="outage")

@@ -358,3 +358,11 @@ def test_schema_hash_depends_on_structure_but_not_on_class_names() -> None:
 
     assert schema_hash(Deposit | None) == schema_hash(None | Withdrawal) == schema_hash(Fee | None)
     assert len(set(map(schema_hash, different))) == len(different)
+
+
+def test_missing_pydantic_field_is_named() -> None:
+    class Upload(pydantic.BaseModel):
+        sha256: str
+
+    with pytest.raises(TypeMismatchError, match=r"failed validation \(missing\) for field 'sha256'"):
+        CODEC.of(Upload, "returns").load(b"{}")

@@ -51,12 +51,17 @@ def group_of(job: JobRecord) -> str:
     if job.effect:
         text = text.replace(repr(decode_key(job.effect)), "*")
     own = {job.op_id, *(value for _, value in job.labels)}
+    cause = (job.handler, job.status, job.reason, _effect_name(job), kind, mask_varying(text, own))
+    return digest(encode(cause)).hex()[:10]
+
+
+def mask_varying(text: str, own: set[str]) -> str:
+    """Replace the words of an error that differ between jobs with the same problem: numbers, IDs and those in `own`."""
 
     def mask(word: re.Match[str]) -> str:
         return "*" if word[0].rstrip(".") in own or _VARYING.search(word[0]) else word[0]
 
-    cause = (job.handler, job.status, job.reason, _effect_name(job), kind, _WORD.sub(mask, text))
-    return digest(encode(cause)).hex()[:10]
+    return _WORD.sub(mask, text)
 
 
 def _effect_name(job: JobRecord) -> str | None:
