@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
+from journal._core.jobs import replay
+from journal.app import scope
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -349,13 +351,61 @@ def test_new_effect_waits_for_a_slow_branch(site: Site, app: App) -> None:
 
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("second", ["refund", "nothing"])
+def test_job_is_parked_without_a_retry_if_no_task_can_reach_the_effect(site: Site, second: str) -> None:
+    app = site.deploy(wait_timeout=3600)
+    effects = {"ship": [site.async_effect("ship")], "refund": [site.async_effect("refund")], "nothing": []}
+    choose = Stub("ship", second)
+    listeners = []
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        listeners.append(asyncio.create_task(asyncio.Event().wait()))
+        await asyncio.gather(*(effect() for effect in effects[choose()]))
+        if choose.count == 1:
+            raise Boom
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, choose.count) == (DIVERGED, ["ship"], 2)
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("delay", ["timer", "thread", "future"])
+def test_new_effect_waits_for_a_task_that_is_much_slower_in_the_replay(site: Site, app: App, delay: str) -> None:
+    charge, ship = site.async_effect("charge"), site.async_effect("ship")
+
+    async def slow() -> None:
+        if delay == "timer":
+            await asyncio.sleep(0.25)
+        elif delay == "thread":
+            await asyncio.to_thread(threading.Event().wait, 0.25)
+        else:
+            await asyncio.get_running_loop().run_in_executor(None, threading.Event().wait, 0.25)
+        await charge()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if not site.done:
+            await asyncio.gather(charge())
+            raise Boom
+        await asyncio.gather(slow(), ship())
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["charge", "ship"])
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("second", ["refund", "nothing"])
 def test_branch_that_never_arrives_is_retried_once_and_then_parks(site: Site, second: str) -> None:
     app = site.deploy(wait_timeout=0.05)
     effects = {"ship": [site.async_effect("ship")], "refund": [site.async_effect("refund")], "nothing": []}
     choose = Stub("ship", second)
+    readers = []
 
     @app.handler
     async def fulfil(order: int) -> None:
+        readers.append(asyncio.create_task(asyncio.StreamReader().readline()))
         await asyncio.gather(*(effect() for effect in effects[choose()]))
         if choose.count == 1:
             raise Boom
@@ -434,3 +484,85 @@ def test_other_async_calls_must_be_awaited_too(site: Site, app: App, method: str
     site.recover()
     assert status(job) == ("parked", "failed")
     assert "add await" in job.info().error
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_handler_that_keeps_catching_its_suspension_is_parked(
+    site: Site, monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    monkeypatch.setattr(scope, "_LOOP_SECONDS", 0)
+    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    app = site.deploy(concurrency=2)
+    may_end, has_ended = threading.Event(), threading.Event()
+
+    def plain(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                app.sleep("survey", 60)
+        has_ended.set()
+
+    async def coroutine(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                await app.sleep_async("survey", 60)
+        has_ended.set()
+
+    job = app.handler(name="fulfil")(coroutine if is_async else plain).submit(1, id="a")
+    site.recover()
+    may_end.set()
+    assert has_ended.wait(TIMEOUT_SECONDS)
+    assert status(job) == ("parked", "failed")
+    assert "keeps catching the BaseException" in job.info().error
+    assert site.logger.only("suspension_caught").values["op_id"] == "a"
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("style", ["gather", "main", "forget"])
+def test_call_after_a_short_asyncio_sleep_is_not_dropped(site: Site, app: App, style: str) -> None:
+    ask = site.async_effect("ask")
+    tasks = []
+
+    async def ask_later() -> None:
+        await asyncio.sleep(0.3)
+        await ask()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if style == "gather":
+            await asyncio.gather(ask_later(), app.wait_for_async("approval"))
+        elif style == "main":
+            approval = asyncio.ensure_future(app.wait_for_async("approval"))
+            await ask_later()
+            await approval
+        else:
+            tasks.append(asyncio.create_task(ask_later()))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED if style == "forget" else ("waiting", "event"), ["ask"])
+    assert site.logger.named("task_dropped") == []
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("seconds", [0.01, 3600])
+def test_task_that_keeps_sleeping_is_dropped_with_a_warning(
+    site: Site, monkeypatch: pytest.MonkeyPatch, seconds: float, waits: bool
+) -> None:
+    monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    tasks = []
+
+    async def heartbeat() -> None:
+        while tasks:  # noqa: ASYNC110 - the mistake under test
+            await asyncio.sleep(seconds)
+
+    @site.app.handler
+    async def fulfil(order: int) -> None:
+        tasks.append(asyncio.create_task(heartbeat()))
+        if waits:
+            await site.app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == (("waiting", "event") if waits else COMPLETED)
+    assert "heartbeat" in site.logger.only("task_dropped").values["task"]
