@@ -240,7 +240,7 @@ WaitReason = Literal[
 ParkReason = Literal[
     "uncertain", "retries-exhausted", "failed", "conflict", "invalid-operation", "code-changed", "diverged"
 ]
-CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch"]
+CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry"]
 Labels = tuple[tuple[str, str], ...]
 
 
@@ -386,7 +386,8 @@ class CallRecord(Stored, frozen=True, tag=8):
         traceback: The traceback of the failed attempt that this record reports.
         sources: The topics that `wait_any`, `wait_all` or `Job.result` waits for.
         answer: The final answer, or `None`. For `wait_for`, the position of the value; for `wait_any` and `wait_all`,
-            indexes into `sources`; for a `patch`, 0 or 1; for a `submit`, the epoch. It is empty after a timeout.
+            indexes into `sources`; for a `patch`, `deliver`, `cancel` or `retry`, 0 or 1; for a `submit`, the epoch.
+            It is empty after a timeout.
         checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
     """
 

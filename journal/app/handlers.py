@@ -19,6 +19,7 @@ from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
 from journal._core.jobs import changes, children, messages, reading, waits
+from journal._core.jobs.actions import Action, RecordedAction
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.reading import JobName
 from journal._core.jobs.replay import Turn
@@ -27,9 +28,9 @@ from journal._core.log import outbox
 from journal._core.requests import Read, Steps
 from journal._core.validation import check_bool, check_iterable
 from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX
-from journal._records import JobRecord, OutboxRow
+from journal._records import CallKind, EventRecord, JobRecord, OutboxRow
 from journal._runtime.threads import POLL_SECONDS, LoopWakeup, Wakeup
-from journal._store import Reader, Row
+from journal._store import Reader, Row, Write
 from journal.app import scope
 from journal.app.functions import Function
 from journal.app.session import Session, Sessions
@@ -44,6 +45,8 @@ Result = TypeVar("Result")
 
 _Action = Callable[[Session, Execution | None, Turn | None], Steps[T]]
 """Returns the generator for an action. It gets the execution and the turn if a handler has asked for the action."""
+_Change = Callable[[Session, Action, reading.Find], Steps[bool]]
+"""Returns the generator that changes a job."""
 
 
 def _act(sessions: Sessions, action: _Action[T]) -> T:
@@ -313,6 +316,8 @@ class Job(Generic[Result]):
         - A different value was already delivered with this `name` and `id`.
         - There is no `id`, and a wait of this name has already timed out.
 
+        In a handler, the answer is recorded, and a replay delivers nothing. The `id` must be the same on each replay.
+
         Args:
             name: The name of the wait.
             value: Plain JSON, or an instance of a class that can be stored.
@@ -326,7 +331,10 @@ class Job(Generic[Result]):
             TypeError: The value cannot be stored.
         """
         if connection is None:
-            return self._change(partial(self._deliver, name, value, id))
+            action = partial(self._deliver, name, value, id)
+            if (caller := self._own_scope()) and caller.execution.endings:
+                return caller.session.run(action(caller.session, caller.execution, None))
+            return _act(self._sessions, action)
         entry = _act(self._sessions, partial(self._outbox_entry, name, value, id))
         self._sessions.enqueue(connection, entry)
         return True
@@ -337,22 +345,29 @@ class Job(Generic[Result]):
     ) -> bool:
         """Act like `deliver` without blocking the event loop."""
         if connection is None:
-            return await self._change_async(partial(self._deliver, name, value, id))
+            action = partial(self._deliver, name, value, id)
+            if (caller := self._own_scope()) and caller.execution.endings:
+                return await caller.session.run_async(action(caller.session, caller.execution, None))
+            return await _act_async(self._sessions, action)
         entry = await _act_async(self._sessions, partial(self._outbox_entry, name, value, id))
         session = await self._sessions.get_async()
         await session.handle.enqueue_async(connection, entry)
         return True
 
-    def _deliver(self, name: str, value: Any, event_id: Any, session: Session, find: reading.Find) -> Steps[bool]:
-        return messages.deliver(session.ctx, find, messages.new_event(session.ctx, name, value, event_id))
+    def _deliver(
+        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, turn: Turn | None
+    ) -> Steps[bool]:
+        event = messages.new_event(session.ctx, name, value, event_id)
+        action = self._action(execution, turn, "deliver", event)
+        return (yield from action.run(self._apply(partial(_deliver, event), action, session, execution)))
 
     def _outbox_entry(
-        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, _: Turn | None
+        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, turn: Turn | None
     ) -> Steps[list[OutboxRow]]:
-        entry = messages.outbox_entry(self._name, messages.new_event(session.ctx, name, value, event_id))
-        if execution is not None:
-            yield from execution.confirm_claim()
-        return [] if execution is not None and execution.is_dry else [entry]
+        event = messages.new_event(session.ctx, name, value, event_id)
+        if execution is not None and turn is not None:
+            yield from RecordedAction(execution, turn, "deliver", self._name, event).before_enqueue()
+        return [] if execution is not None and execution.is_dry else [messages.outbox_entry(self._name, event)]
 
     def retry(self, *, accept_changes: bool = False) -> bool:
         """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
@@ -363,12 +378,12 @@ class Job(Generic[Result]):
         Pass `accept_changes=True` to let a job whose replay took another path continue on that path. Earlier effects
         are not undone, so check that this is safe.
         """
-        return self._change(partial(_retry, accept_changes))
+        return self._change("retry", partial(_retry, accept_changes))
 
     @scope.tracked
     async def retry_async(self, *, accept_changes: bool = False) -> bool:
         """Act like `retry` without blocking the event loop."""
-        return await self._change_async(partial(_retry, accept_changes))
+        return await self._change_async("retry", partial(_retry, accept_changes))
 
     def cancel(self, reason: str = "", *, children: bool = False) -> bool:
         """Stop the job from starting any more effects. Return `False` if there was nothing to cancel.
@@ -377,22 +392,24 @@ class Job(Generic[Result]):
 
         With `children=True`, the jobs that this job submitted are cancelled too, and so are theirs. That works even if
         this job has finished. If the process dies before the call returns, a worker cancels the rest.
+
+        In another job's handler, the answer is recorded, and a replay cancels nothing.
         """
-        return self._change(partial(_cancel, reason, children))
+        return self._change("cancel", partial(_cancel, reason, children))
 
     @scope.tracked
     async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
         """Act like `cancel` without blocking the event loop."""
-        return await self._change_async(partial(_cancel, reason, children))
+        return await self._change_async("cancel", partial(_cancel, reason, children))
 
-    def _change(self, change: Callable[[Session, reading.Find], Steps[bool]]) -> bool:
-        action = partial(self._apply, change)
+    def _change(self, kind: CallKind, change: _Change) -> bool:
+        action = partial(self._start_change, kind, change)
         if caller := self._own_scope():
             return caller.session.run(action(caller.session, caller.execution, None))
         return _act(self._sessions, action)
 
-    async def _change_async(self, change: Callable[[Session, reading.Find], Steps[bool]]) -> bool:
-        action = partial(self._apply, change)
+    async def _change_async(self, kind: CallKind, change: _Change) -> bool:
+        action = partial(self._start_change, kind, change)
         if caller := self._own_scope():
             return await caller.session.run_async(action(caller.session, caller.execution, None))
         return await _act_async(self._sessions, action)
@@ -404,13 +421,20 @@ class Job(Generic[Result]):
             return caller
         return None
 
-    def _apply(
-        self,
-        change: Callable[[Session, reading.Find], Steps[bool]],
-        session: Session,
-        execution: Execution | None,
-        _: Turn | None,
+    def _start_change(
+        self, kind: CallKind, change: _Change, session: Session, execution: Execution | None, turn: Turn | None
     ) -> Steps[bool]:
+        action = self._action(execution, turn, kind)
+        return action.run(self._apply(change, action, session, execution))
+
+    def _action(
+        self, execution: Execution | None, turn: Turn | None, kind: CallKind, event: EventRecord | None = None
+    ) -> Action:
+        if execution is None or turn is None:
+            return Action()
+        return RecordedAction(execution, turn, kind, self._name, event)
+
+    def _apply(self, change: _Change, action: Action, session: Session, execution: Execution | None) -> Steps[bool]:
         if execution is not None and execution.is_dry:
             return True
 
@@ -419,7 +443,7 @@ class Job(Generic[Result]):
                 execution.check_claim(reader.get([keys.JOBS + execution.key])[0])
             return reading.find_job(reader, self._name)
 
-        answer = yield from _with_outbox(session, self._outbox_id, partial(change, session, find))
+        answer = yield from _with_outbox(session, self._outbox_id, partial(change, session, action, find))
         session.waiters.notify((self.handler, self.id))
         session.note_change()
         return answer
@@ -473,15 +497,37 @@ def job_name(sessions: Sessions, job: Any, role: str) -> JobName:
     return job._name  # noqa: SLF001 - of the same module
 
 
-def _retry(accept_changes: Any, session: Session, find: reading.Find) -> Steps[bool]:
+def _deliver(event: EventRecord, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
+    def decide(reader: Reader) -> tuple[Write, bool]:
+        write = messages.delivery(reader, find(reader), event)
+        return write, messages.is_accepted(session.ctx, write, event)
+
+    return action.commit(decide)
+
+
+def _retry(accept_changes: Any, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
     check_bool(accept_changes, "accept_changes")
-    return changes.retry(session.ctx, find, accept_changes=accept_changes)
+    at = session.ctx.now()
+
+    def decide(reader: Reader) -> tuple[Write, bool]:
+        write = changes.retry_write(find(reader), at, accept_changes, None, None)
+        return write, bool(write.records)
+
+    return action.commit(decide)
 
 
-def _cancel(reason: Any, with_children: Any, session: Session, find: reading.Find) -> Steps[bool]:
+def _cancel(reason: Any, with_children: Any, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
     check_bool(with_children, "children")
-    cancel = children.cancel_with_children if with_children else changes.cancel
-    return cancel(session.ctx, find, check_name(reason, "reason", REASON_BYTES_MAX, empty=True))
+    reason = check_name(reason, "reason", REASON_BYTES_MAX, empty=True)
+    if with_children:
+        return children.cancel_with_children(session.ctx, find, reason)
+    at = session.ctx.now()
+
+    def decide(reader: Reader) -> tuple[Write, bool]:
+        write = changes.cancel_write(reader, find(reader), at, reason, None)
+        return write, bool(write.records)
+
+    return action.commit(decide)
 
 
 def _advice(job: JobRecord) -> str:

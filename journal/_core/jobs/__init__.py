@@ -22,9 +22,9 @@ One job, from start to end:
 1. `submissions` appends an operation. The job now exists, but has no record. It is in its handler's *backlog*.
 2. If the handler has `ordered_by` or `priority`, `intake` records the job, in `READY` or behind others of its group.
 3. `queue` chooses the job, from `READY` or straight from the backlog, and *claims* it: the job is now in `CLAIMS`.
-4. An `execution` loads the job's `history` and the handler runs. `calls`, `step_calls` and `waits` record each of its
-   calls in `CALLS`. Each of those commits conflicts unless the claim is still the job's last record, so no effect
-   starts after a cancellation or a takeover.
+4. An `execution` loads the job's `history` and the handler runs. `calls`, `step_calls`, `waits` and `actions` record
+   each of its calls in `CALLS`. Each of those commits conflicts unless the claim is still the job's last record, so no
+   effect starts after a cancellation or a takeover.
 5. The handler has to wait. `changes` ends the execution, which puts the job into `TIMERS` and `WAITERS`.
 6. The commit that changes one of its topics, or one of the `sweeps`, wakes the job. It is in `READY` again.
 7. The job is claimed again and the handler runs from the top. `replay` keeps it on the recorded path.

@@ -476,10 +476,12 @@ class Execution(Recorder):
 
 
 def describe_call(call: CallRecord) -> str:
-    """Return the name of an effect or a submission for an error message."""
+    """Return the name of an effect, a submission or a delivery for an error message."""
     key = decode_key(call.key)
     if call.kind == "submit":
         return f"the submission of {key[1]!r} to {call.name!r}"
+    if call.kind == "deliver":
+        return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
     return f"effect {key!r}"
 
 

@@ -31,9 +31,16 @@ def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any)
 def deliver(ctx: Context, find: reading.Find, event: EventRecord) -> Steps[bool]:
     """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
     receipt = yield Decision(lambda reader, _: delivery(reader, find(reader), event))
-    stored = receipt.write.answer
+    return is_accepted(ctx, receipt.write, event)
+
+
+def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
+    """Return whether the job has the value of `event` after a write from `delivery`."""
+    stored = write.answer
     if not stored or not event.value:
         return False
+    if write.records:
+        return True
     return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
 
 

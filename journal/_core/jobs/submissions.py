@@ -107,8 +107,22 @@ class Submitter(msgspec.Struct, frozen=True):
                 if not _epoch_of(execution, calls[op_id])
             ]
             if existing:
-                yield from execution.record_all(existing)
+                watches = yield from self._watches(execution, by_id, calls)
+                yield from execution.record_all(existing + watches)
         return [_epoch_of(execution, calls[op_id]) for op_id, _ in items]
+
+    def _watches(
+        self, execution: Execution, epochs: dict[str, int], calls: dict[str, CallRecord]
+    ) -> Steps[list[Update]]:
+        """Return the records that make retention keep the jobs that another caller had already submitted."""
+        names = [
+            reading.JobName(self.handler.name, op_id, epoch, self.handler.stream)
+            for op_id, epoch in epochs.items()
+            if not _epoch_of(execution, calls[op_id])
+        ]
+        rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
+        jobs = [keys.key_of(row.record) for row in rows if row is not None]
+        return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]
 
     def before_enqueue(self, execution: Execution, turn: Turn, items: Sequence[Item]) -> Steps[None]:
         """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""

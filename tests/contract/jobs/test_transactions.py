@@ -1,6 +1,7 @@
 """Submissions and deliveries in the application's transaction."""
 
 import asyncio
+import uuid
 from typing import Any
 
 import pytest
@@ -83,3 +84,19 @@ def test_entry_from_before_the_confirmation_of_a_restore_looks_up_its_effect(clu
         new = pay.submit(2, id="new", connection=connection)
     cluster.recover()
     assert (old.result(0), new.result(0), cluster.done) == ("found", None, ["charge"])
+
+
+@pytest.mark.parametrize("is_random,reason", [(False, None), (True, "diverged")])
+def test_replay_enqueues_no_second_value(cluster: Site, is_random: bool, reason: str | None) -> None:
+    app = cluster.app
+    chat = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(2)]).submit(1, id="a")
+
+    @app.handler
+    def work(_: int) -> None:
+        with connect(cluster.location) as connection:
+            chat.deliver("message", id=uuid.uuid4() if is_random else "1", connection=connection)
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    cluster.run()
+    assert (job.info().reason, status(chat)) == (reason, ("waiting", "event"))

@@ -1,0 +1,130 @@
+"""A handler's calls of `Job.deliver`, `Job.cancel` and `Job.retry`. A replay gets the recorded answer, and does not act.
+
+A call is identified by its target, by the name and the ID of a delivered value, and by the number of such calls before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from journal._codec.keys import encode_key
+from journal._core.jobs.execution import Execution
+from journal._core.jobs.reading import JobName
+from journal._core.jobs.recording import Update
+from journal._core.jobs.replay import Missing, Turn, call_id, first_position
+from journal._core.requests import Steps
+from journal._records import CallKind, CallRecord, EventRecord
+from journal._store import Decision, Reader, Write
+from journal.errors import JobNotFoundError, mark_misuse
+
+Decide = Callable[[Reader], tuple[Write, bool]]
+"""Returns the write for an action, and the answer. If that is false, the write is empty."""
+
+
+class _Refused(BaseException):
+    """Rejects the record of a true answer, because the action has no effect."""
+
+
+class Action:
+    """An action on a job, which is not recorded because its caller is not a handler."""
+
+    def run(self, act: Steps[bool]) -> Steps[bool]:
+        """Run `act`, which carries out the action, and return the answer."""
+        return act
+
+    def commit(self, decide: Decide) -> Steps[bool]:
+        """Carry out an action that takes a single commit, and return its answer."""
+
+        def act(reader: Reader, _: object) -> Write:
+            write, answer = decide(reader)
+            write.answer = answer
+            return write
+
+        receipt = yield Decision(act)
+        return bool(receipt.write.answer)
+
+
+class RecordedAction(Action):
+    """An action that a handler takes. `event` is the value that it delivers, if any."""
+
+    def __init__(
+        self, execution: Execution, turn: Turn, kind: CallKind, target: JobName, event: EventRecord | None = None
+    ) -> None:
+        self._execution = execution
+        self._turn = turn
+        self._target = target
+        path = [target.handler, target.op_id]
+        event_id = ""
+        if event is not None:
+            path.append(event.name)
+            event_id = event.id or ""
+        number = execution.count_use((kind, *path, event_id))
+        self._call = execution.new_call(turn, kind, encode_key((*path, event_id, number)), "/".join(path))
+
+    def run(self, act: Steps[bool]) -> Steps[bool]:
+        """Return the recorded answer if there is one. Otherwise run `act`, and record its answer."""
+        execution, call = self._execution, self._call
+        yield from self._reach()
+        known = execution.history.record_of(call)
+        if known is not None and known.pinned:
+            raise mark_misuse(JobNotFoundError(self._target.handler, self._target.op_id, known.error))
+        if known is not None and known.answer:
+            return bool(known.answer[0])
+        if execution.is_dry:
+            return True
+        execution.replay.give_way(self._turn)
+        try:
+            answer = yield from act
+        except JobNotFoundError as error:  # If the handler does not go on, its next attempt may find the job.
+            execution.pin(call, "failed", error.reason, 0)
+            raise
+        known = execution.history.record_of(call)
+        if known is None or not known.answer:
+            yield from execution.record(call, answer=(int(answer),))
+        return answer
+
+    def commit(self, decide: Decide) -> Steps[bool]:
+        """Commit an action together with its record, so that a crash cannot separate them."""
+
+        def act(reader: Reader) -> Write:
+            write, answer = decide(reader)
+            if not answer:
+                raise _Refused
+            return write
+
+        try:
+            yield from self._execution.record_all([Update(self._call, {"answer": (1,)})], extra=act)
+        except _Refused:
+            return False
+        return True
+
+    def before_enqueue(self) -> Steps[None]:
+        """Record that the job is about to enqueue a value. Each replay enqueues it, in case of a rollback."""
+        execution = self._execution
+        yield from self._reach()
+        if execution.is_dry or execution.history.record_of(self._call):
+            yield from execution.confirm_claim()
+        else:
+            yield from execution.record(self._call)
+
+    def _reach(self) -> Steps[None]:
+        """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
+        execution, turn, call = self._execution, self._turn, self._call
+        yield from execution.reach(turn, call)
+        if execution.history.record_of(call) is None and self._find_replaced():
+            yield from execution.replay.catch_up(turn)
+            if replaced := self._find_replaced():
+                missing = Missing(replaced, is_certain=turn.is_main and bool(replaced.is_main))
+                raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
+        yield from execution.take_turn(turn, call)
+
+    def _find_replaced(self) -> CallRecord | None:
+        """Return a recorded delivery to the same job and name that the execution has not reached."""
+        execution = self._execution
+        if execution.handler.on_diverged != "park":
+            return None
+        for other in execution.replay.unreached.copy().values():
+            is_similar = other.kind == "deliver" and other.name == self._call.name and not other.pinned
+            if is_similar and first_position(execution.calls[call_id(other)]) > execution.job.accepted:
+                return other
+        return None

@@ -1,0 +1,162 @@
+"""A handler delivers to, cancels or retries another job once, however often it is replayed."""
+
+import asyncio
+import contextlib
+import uuid
+from typing import Any
+
+import pytest
+
+from journal import App, JobNotFoundError
+from tests.support.service import COMPLETED, DIVERGED, Site, status
+from tests.support.stubs import Stub
+
+
+def inbox(site: Site) -> Any:
+    """Declare a handler that adds each value that it receives to `site.done`."""
+    note = site.app.step(name="note", key=lambda number: number, scope="job")
+
+    @note
+    def receive(number: int, value: Any) -> None:
+        site.done.append(value)
+
+    @site.app.handler
+    def account(count: int) -> None:
+        for number in range(count):
+            receive(number, site.app.wait_for("pay"))
+
+    return account
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("method,arguments", [("deliver", ["pay"]), ("cancel", [])])
+def test_replay_leaves_a_new_job_with_the_same_id_alone(
+    site: Site, method: str, arguments: list[str], is_async: bool
+) -> None:
+    app = site.deploy(retention=5, forget_after=10)
+    account = inbox(site)
+
+    def plain(_: int) -> Any:
+        answer = getattr(account.job("a"), method)(*arguments)
+        app.wait_for("end")
+        return answer
+
+    async def asynchronous(_: int) -> Any:
+        answer = await getattr(account.job("a"), f"{method}_async")(*arguments)
+        await app.wait_for_async("end")
+        return answer
+
+    account.submit(1, id="a")
+    account.submit(0, id="later")
+    job = app.handler(name="payer")(asynchronous if is_async else plain).submit(1, id="p")
+    for _ in range(4):
+        site.recover(after=60)
+    successor = account.submit(2, id="a")
+    job.deliver("end")
+    site.done.clear()
+    site.recover()
+    assert (job.result(0), status(successor), site.done) == (True, ("waiting", "event"), [])
+
+
+def test_replay_gets_the_first_answers(site: Site, app: App) -> None:
+    other = inbox(site).submit(1, id="a")
+
+    @app.handler
+    def work(_: int) -> list[bool]:
+        answers = [other.retry(), other.cancel(children=True), other.cancel(), other.deliver("pay")]
+        app.sleep("nap", 60)
+        return answers
+
+    job = work.submit(1, id="w")
+    site.run()
+    assert job.result(0) == [False, True, False, False]
+
+
+def test_caught_error_for_a_missing_job_is_replayed(site: Site, app: App) -> None:
+    account = inbox(site)
+
+    @app.handler
+    def work(_: int) -> None:
+        with contextlib.suppress(JobNotFoundError):
+            account.job("a").cancel()
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.recover()
+    other = account.submit(1, id="a")
+    site.run()
+    assert (status(job), status(other)) == (COMPLETED, ("waiting", "event"))
+
+
+def test_uncaught_error_for_a_missing_job_is_retried(site: Site, app: App) -> None:
+    account = inbox(site)
+    job = app.handler(name="work")(lambda _: account.job("a").deliver("pay", 5)).submit(1, id="w")
+    site.recover()
+    account.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == (True, [5])
+
+
+@pytest.mark.parametrize("on_diverged,expected", [("park", (DIVERGED, [5])), ("continue", (COMPLETED, [5, 5]))])
+def test_random_id_counts_as_another_path(site: Site, app: App, on_diverged: Any, expected: Any) -> None:
+    other = inbox(site).submit(9, id="a")
+
+    @app.handler(on_diverged=on_diverged)
+    def work(_: int) -> None:
+        other.deliver("pay", 5, id=uuid.uuid4())
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.run()
+    assert (status(job), site.done) == expected
+
+
+def test_accepted_change_delivers_only_the_new_value(site: Site, app: App) -> None:
+    other = inbox(site).submit(9, id="a")
+    payments = ["old"]
+
+    @app.handler
+    def work(_: int) -> None:
+        for payment in payments:
+            other.deliver("pay", payment, id=payment)
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.recover()
+    payments.insert(0, "new")
+    site.run()
+    assert "the delivery to 'account/a/pay' with the ID 'old'" in job.info().error
+    job.retry(accept_changes=True)
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["old", "new"])
+
+
+def test_branches_may_deliver_in_another_order(site: Site, app: App) -> None:
+    other = inbox(site).submit(9, id="a")
+    payments = Stub(["old"], ["new", "old"])
+
+    @app.handler
+    async def work(_: int) -> None:
+        await asyncio.gather(*(other.deliver_async("pay", payment, id=payment) for payment in payments()))
+        await app.sleep_async("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["old", "new"])
+
+
+def test_retention_keeps_an_existing_job_that_a_handler_submits_again(site: Site) -> None:
+    app = site.deploy(retention=5)
+    shared = app.handler(name="shared")(lambda number: number)
+
+    @app.handler
+    def work(number: int) -> Any:
+        job = shared.submit(number, id="s")
+        app.sleep("nap", 100)
+        return job.result()
+
+    shared.submit(7, id="s")
+    job = work.submit(7, id="w")
+    for _ in range(3):
+        site.recover(after=60)
+    assert job.result(0) == 7
