@@ -353,8 +353,8 @@ class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_o
     Attributes:
         table: The part of the journal that has the problem, such as `log`, `jobs`, `handlers` or `effects`.
         position: The position of the record, or `None` if the problem does not concern a single one.
-        kind: For a job, the reason with which it would be parked, or `raised`. For an effect: `missing`,
-            `duplicated`, `unknown` or `found`.
+        kind: For a job, the reason with which it would be parked, `raised`, or `stranded` if the code no longer
+            has the wait that it is in. For an effect: `missing`, `duplicated`, `unknown` or `found`.
         handler: The handler that has the problem, or whose job with the ID `id` has it.
         key: The key of the effect, unless it is `unknown`.
         proofs: What the effect's audit function yielded for it.

@@ -12,7 +12,7 @@ from typing import Final
 
 from journal._core.jobs import intake, reading
 from journal._core.jobs.changes import Ending
-from journal._core.jobs.execution import CODE_REASONS
+from journal._core.jobs.execution import CODE_REASONS, Execution
 from journal._core.jobs.queue import Claim
 from journal._records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row
@@ -68,6 +68,7 @@ def _check_handlers(session: Session) -> Iterator[Finding]:
 def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
     job = row.record
     error = intake.find_error(session.ctx, session.app.handlers[job.handler], row, payload)
+    is_stranded = False
     if error is not None:
         ending = Ending(event="park", reason="invalid-operation", error=error)
     else:
@@ -78,6 +79,7 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
         else:
             runner.run()
         ending = runner.ending or Ending(event="release")
+        is_stranded = _has_left_wait(runner.execution, ending)
 
     if ending.event == "park" and job.status == "parked" and ending.reason not in CODE_REASONS:
         return None  # The code is not the cause.
@@ -87,6 +89,21 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
         kind, problem = ending.reason, f"{subject} would be parked ({ending.reason}): {ending.error}"
     elif ending.failures is not None:
         kind, problem = "raised", f"{subject} would raise {ending.error}"
+    elif is_stranded:
+        kind = "stranded"
+        problem = (
+            f"{subject} is waiting for {job.wait!r}, but the code no longer waits for that at this point; "
+            "restore the wait, and guard the change with app.patched()"
+        )
     else:
         return None
     return Finding("jobs", row.position or job.operation, problem, kind=kind, handler=job.handler, id=job.op_id)
+
+
+def _has_left_wait(trial: Execution, ending: Ending) -> bool:
+    """Return whether a job waits for a value, but its trial has completed or has met a new wait instead."""
+    job = trial.job
+    if job.reason != "event" or job.wait in trial.waits:
+        return False
+    recorded = {row.record.name for row in trial.calls.values() if row.record.kind == "wait"}
+    return ending.event == "complete" or not recorded.issuperset(trial.waits)

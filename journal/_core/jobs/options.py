@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from datetime import tzinfo
 from typing import Any, Final, Literal
@@ -135,3 +135,8 @@ def declaration(kind: str, name: str, is_keyed: bool, is_job_scoped: bool) -> st
     if is_job_scoped:
         return f"{kind} {name!r} with scope='job'"
     return f"{kind} {name!r} {'with' if is_keyed else 'without'} key="
+
+
+def declares_effect(declared: Iterable[str], name: str) -> bool:
+    """Return whether some results of `declaration` include an effect with this name."""
+    return any(text.startswith(f"effect {name!r} ") for text in declared)

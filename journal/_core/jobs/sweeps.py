@@ -5,7 +5,7 @@ Each function handles a bounded batch, and returns the records that it has writt
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -16,7 +16,8 @@ from journal._core.effects.protocol import running_owner
 from journal._core.jobs import changes, children, intake, reading, topics
 from journal._core.jobs.history import History
 from journal._core.jobs.limits import Counts
-from journal._core.jobs.options import AppContext, HandlerSpec
+from journal._core.jobs.options import AppContext, HandlerSpec, declares_effect
+from journal._core.jobs.pauses import read_pauses
 from journal._core.jobs.reading import first_rows
 from journal._core.jobs.states import appended, change, combine, supersede
 from journal._core.requests import Context, Read, Steps
@@ -112,6 +113,56 @@ def review_limits(app: AppContext) -> Steps[Changed]:
         changed += appended((yield Decision(partial(_check_counts, app, wanted, app.ctx.now()))))
         start = rows[-1].key + b"\x00"
     return changed
+
+
+def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
+    """Wake the jobs of `handlers` that wait for a limit or a paused effect which a deployment has removed.
+
+    It counts as removed if neither this app nor any live worker declares it.
+    """
+    held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.limits, app.declared)]
+    if not held:
+        return []
+    for worker in (yield Read(lambda _: reading.read_workers(app.ctx.store))).values():
+        limits = [limit[0] for limit in worker.limits]
+        held = [topic for topic in held if not _is_declared(topic, limits, worker.declared)]
+    changed: Changed = []
+    for topic in held:
+        start: bytes | None = b""
+        while start is not None:
+            receipt = yield Decision(partial(_wake_page, topic, start, handlers, app.ctx.now()))
+            changed += appended(receipt)
+            start = receipt.write.answer
+    return changed
+
+
+def _held_topics(reader: Reader) -> list[bytes]:
+    """Return the topics of the counts that have waiters, and of the paused effects."""
+    counts = [row.record.count for row in store.scan_valid(reader, keys.SATURATED, prefix_end(keys.SATURATED))]
+    effects = [row.record.name for row in read_pauses(reader) if row.record.kind == "effect"]
+    return [Topic.LIMIT + count for count in counts] + [Topic.RESUMPTION + name.encode() for name in effects]
+
+
+def _is_declared(topic: bytes, limits: Container[str], declared: Iterable[str]) -> bool:
+    if topic.startswith(Topic.RESUMPTION):
+        return declares_effect(declared, topic[1:].decode())
+    name, _ = keys.split_count_key(topic[1:])
+    return not name or name in limits  # A count without a name is a `RetryAfter`, which ends by itself.
+
+
+def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, reader: Reader, _: object) -> Write:
+    """Return the write that wakes some waiters of a topic. Its `answer` is the start of the next page, or `None`."""
+    prefix = keys.waiters_prefix(topic)
+    rows = first_rows(reader, prefix, PAGE_RECORDS, start)
+    if rows:
+        write = combine(change(row, "wake", now) for row in rows if row.record.handler in handlers)
+        write.answer = rows[-1].key + b"\x00"
+        return write
+    counts = Counts(reader, now)
+    if topic.startswith(Topic.LIMIT):
+        (count,) = counts.load([topic[1:]])
+        count.has_waiters = bool(first_rows(reader, prefix, 1))
+    return combine(counts.writes())
 
 
 def next_timer(reader: Reader) -> int | None:

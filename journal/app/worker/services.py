@@ -76,6 +76,8 @@ class Services:
         self._listed: dict[int, WorkerRow] = {}
         self._surveyed_at = self._liveness_at = -math.inf
         self._has_lookups = False
+        self._live: set[int] = set()
+        self._may_have_stranded = True
 
     def listing(self) -> list[Service]:
         """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
@@ -89,6 +91,7 @@ class Services:
             Service("late successes", SWEEP_SECONDS, self.apply_late_successes),
             Service("polled topics", SWEEP_SECONDS, self.poll_topics),
             Service("changed limits", math.inf, self.review_limits),
+            Service("removed limits and effects", 0, self.wake_stranded),
             Service("survey", 0, self.survey),
             Service("assignments", SWEEP_SECONDS, self.unassign),
             Service("intake", 0, self.admit),
@@ -196,6 +199,13 @@ class Services:
         self._sweep(sweeps.review_limits(self._session.app))
         return False
 
+    def wake_stranded(self) -> bool:
+        """Wake the jobs that wait for something that the code no longer has: at the start, and after a worker ends."""
+        if self._may_have_stranded:
+            self._sweep(sweeps.wake_stranded(self._session.app, self._queue.handlers))
+            self._may_have_stranded = False
+        return False
+
     def request_lookups(self) -> bool:
         """Make `start_lookups` look for work as soon as a slot is free."""
         self._has_lookups = True
@@ -251,6 +261,8 @@ class Services:
             self._listed, self._liveness_at = listed, now
             statuses = {number: self._ctx.store.owner_status(row.owner) for number, row in listed.items()}
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
+            self._may_have_stranded |= bool(self._live - live.keys())
+            self._live = set(live)
             self._queue.share_with({**live, self._queue.worker: own})
             rows += [
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status

@@ -1,6 +1,7 @@
 """Jobs that outlive a release of the code."""
 
 import asyncio
+import contextlib
 from dataclasses import dataclass, field
 from typing import Any
 from uuid import uuid4
@@ -9,7 +10,7 @@ import pydantic
 import pytest
 
 from journal import App, NotPerformed
-from tests.support.service import COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -288,3 +289,59 @@ def test_check_reports_a_wait_that_has_moved_before_an_effect(site: Site, app: A
     site.recover()
 
     assert findings(app) == [("a", "diverged")]
+
+
+def limited_release(site: Site, app: App, limit: str | None, *, on_handler: bool = False) -> Any:
+    """Declare a handler with one effect. If there is a `limit`, it allows one start per day."""
+    daily = limit and app.limit(limit, rate=(1, 86_400)).by(lambda order: 0)
+    charge = site.effect("charge", limit=None if on_handler else daily)
+    return app.handler(name="fulfil", limit=daily if on_handler else None)(lambda order: charge(order))
+
+
+@pytest.mark.parametrize("on_handler", [False, True])
+@pytest.mark.parametrize("limit,count", [("old", 1), ("renamed", 2), (None, 3)])
+def test_jobs_stop_waiting_for_a_removed_limit(site: Site, limit: str | None, count: int, on_handler: bool) -> None:
+    limited_release(site, site.app, "old", on_handler=on_handler).submit_all((name, 1) for name in "abc")
+    site.recover()
+    limited_release(site, site.deploy(), limit, on_handler=on_handler)
+    site.recover()
+    assert len(site.done) == count
+
+
+def test_removed_limit_holds_until_its_last_worker_stops(cluster: Site) -> None:
+    old = cluster.app
+    jobs = limited_release(cluster, old, "old").submit_all((name, 1) for name in "ab")
+    cluster.recover()
+    new = cluster.start()
+    limited_release(cluster, new, None)
+    with contextlib.ExitStack() as old_worker:
+        old_worker.enter_context(old.worker())
+        wait_until(lambda: cluster.admin.status().workers)
+        new.recover()
+        assert status(jobs[1]) == ("waiting", "limit")
+        with new.worker():
+            wait_until(lambda: len(cluster.admin.status().workers) == 2)
+            old_worker.close()
+            wait_until(lambda: len(cluster.done) == 2)
+
+
+def test_jobs_stop_waiting_for_a_paused_effect_that_was_removed(site: Site, app: App) -> None:
+    old = site.effect("old")
+    app.handler(name="fulfil")(lambda _: old()).submit(1, id="a")
+    site.admin.pause("effect", "old", **BY)
+    site.recover()
+
+    app = site.deploy()
+    new = site.effect("new")
+    app.handler(name="fulfil")(lambda _: new())
+    site.recover()
+    assert site.done == ["new"]
+
+
+@pytest.mark.parametrize("name,expected", [("old", []), ("new", [("a", "stranded")]), (None, [("a", "stranded")])])
+def test_check_reports_a_job_whose_wait_is_gone(site: Site, name: str | None, expected: Any) -> None:
+    site.app.handler(name="fulfil")(lambda _: site.app.wait_for("old")).submit(1, id="a")
+    site.recover()
+    app = site.deploy()
+    app.handler(name="fulfil")(lambda _: name and app.wait_for(name))
+    assert findings(app) == expected
