@@ -645,9 +645,10 @@ class HandlerRow(Stored, frozen=True):
 
 
 class EffectRow(Stored, frozen=True):
-    """An effect, as the last app that saved it has declared it."""
+    """An effect, as the last app that saved it has declared it. `limits` has the names of its limits."""
 
     has_lookup: bool
+    limits: tuple[str, ...] = ()
 
 
 class WorkerRow(Stored, frozen=True):

@@ -282,6 +282,8 @@ class Admin:
 
         To end only the pause that you saw, pass its `Pause.position` as `expected_position`. A later pause then stays,
         and the result is `False`.
+
+        For an effect, this also ends each `RetryAfter` that holds it or one of its limits, and then returns `True`.
         """
         steps = pauses.set_paused(
             self._ctx, kind, name, is_paused=False, actor=actor, note=reason, position=expected_position

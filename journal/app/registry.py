@@ -133,7 +133,11 @@ class Registry(msgspec.Struct):
     def effects(self) -> dict[str, EffectRow]:
         """Return the effects by name, in the form in which they are saved."""
         callees = self.callees.copy().items()
-        return {name: EffectRow(callee.has_lookup) for name, callee in callees if callee.policy.kind == "effect"}
+        return {
+            name: EffectRow(callee.has_lookup, tuple(use.name for use in callee.policy.limits))
+            for name, callee in callees
+            if callee.policy.kind == "effect"
+        }
 
     def declarations(self) -> frozenset[str]:
         """Return the result of `declaration` for each effect and step."""

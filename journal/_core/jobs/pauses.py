@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from journal import _job_keys as keys, _store as store
+from journal._core.jobs.limits import Counts
 from journal._core.jobs.reading import find_handler
+from journal._core.jobs.states import combine
 from journal._core.requests import Context, Steps
 from journal._records import EffectRow, PauseRecord
 from journal._store import Decision, Reader, Row, SpaceClass, Write
@@ -22,14 +24,36 @@ def set_paused(
     def decide(reader: Reader, _: object) -> Write:
         _check_saved(reader, kind, name)
         (row,) = reader.get([keys.pause_key(kind, name)])
-        if (row is not None) == is_paused:
-            return Write()
         if row is not None and position not in (None, row.position):
             return Write()
-        return replace_pause(row, record)
+        writes = []
+        if (row is not None) != is_paused:
+            writes.append(replace_pause(row, record))
+        if kind == "effect" and not is_paused and (row is not None or position is None):
+            writes += _end_holds(reader, name, record.at)
+        return combine(writes)
 
     receipt = yield Decision(decide)
     return bool(receipt.write.records)
+
+
+def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
+    """Return the writes that end every `RetryAfter` that holds an effect, and wake the first jobs in line."""
+    limits = read_saved_effects(reader)[effect].limits
+    wanted = [keys.count_key("", effect.encode())]
+    for limit in limits:
+        prefix = keys.LIMITS + keys.count_key(limit)
+        rows = store.scan_valid(reader, prefix, store.prefix_end(prefix))
+        wanted += [row.record.count for row in rows if row.record.held_until > now]
+    counts = Counts(reader, now)
+    held = [count for count in counts.load(wanted) if count.held_until]
+    if not held:
+        return []
+    for count in held:
+        count.held_until = 0
+    for count in held:
+        counts.wake_waiters(count)
+    return counts.writes()
 
 
 def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) -> None:

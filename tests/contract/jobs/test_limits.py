@@ -484,3 +484,17 @@ def test_call_that_is_garbage_collected_requests_no_commit(app: App) -> None:
     steps.close()
 
     assert permit._number == 1
+
+
+@pytest.mark.parametrize("has_limit", [False, True])
+def test_resuming_an_effect_ends_its_retry_after(site: Site, app: App, has_limit: bool) -> None:
+    send = Stub(RetryAfter(86_400), "sent")
+    limit = app.limit("customers", concurrency=1).by(lambda customer: customer) if has_limit else None
+    mail = app.effect(name="mail", limit=limit)(lambda customer: send())
+    job = app.handler(name="work")(lambda customer: mail(customer)).submit("ann", id="a")
+    site.recover()
+    assert status(job) == ("waiting", "limit")
+
+    assert [site.admin.resume("effect", "mail", **BY) for _ in range(2)] == [True, False]
+    site.recover()
+    assert job.result(0) == "sent"
