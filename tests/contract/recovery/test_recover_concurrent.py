@@ -22,13 +22,12 @@ from journal import (
     Settled,
 )
 from recovery.window import OPERATIONS_PER_WORKER
+from tests.contract.conftest import Facade
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.platforms import needs_signals
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_for, wait_until
-
-from .conftest import Facade
 
 Intents = Callable[[Committed], Iterable[Intent]]
 

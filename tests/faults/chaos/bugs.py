@@ -3,16 +3,16 @@
 from typing import Any, Final
 from unittest import mock
 
-from journal import App, NotPerformed
+from journal import App, Found, NotPerformed
 from journal._core.jobs.supervisors import AppCall
-from tests.faults.simulation.bugs import EFFECT_BUGS, JOB_BUGS, Bug
+from tests.faults.simulation.bugs import JOB_BUGS, Bug
 
 
 def _accept_a_miss(real: Any, *arguments: Any) -> Any:
     try:
         return (yield from real(*arguments))
     except NotPerformed:
-        return {}
+        return Found({})
 
 
 def _ignore_the_answer(real: Any, *arguments: Any) -> Any:
@@ -24,7 +24,7 @@ def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
 
 
 BUGS: Final = {
-    "open intent runs again": EFFECT_BUGS["open intent runs again"]._replace(violation="was duplicated"),
+    "timeout counts as a refusal": Bug(AppCall, "classify", lambda *_: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
     "proof is ignored": Bug(AppCall, "ask", _ignore_the_answer, "needed an operator without cause"),
     "order is ignored": Bug(App, "handler", _without_order, "overtook"),
