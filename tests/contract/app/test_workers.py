@@ -309,7 +309,7 @@ def test_close_in_an_effect_raises_at_once_and_leaves_the_worker_running() -> No
         with pytest.raises(RuntimeError, match="deadlock"):
             app.close()
 
-    fulfil = app.handler(name="fulfil")(lambda _: shut_down())
+    fulfil: Any = app.handler(name="fulfil")(lambda _: shut_down())
     with contextlib.closing(app), app.worker():
         for name in ("a", "b"):
             fulfil.submit(1, id=name).result(TIMEOUT_SECONDS)
@@ -324,5 +324,6 @@ def test_close_between_the_jobs_of_recover_raises() -> None:
         return 1
 
     with contextlib.closing(app):
-        app.handler(name="fulfil", priority=priority)(lambda _: None).submit(1, id="a")
+        fulfil: Any = app.handler(name="fulfil", priority=priority)(lambda _: None)
+        fulfil.submit(1, id="a")
         assert app.recover().completed == 1
