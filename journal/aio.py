@@ -214,7 +214,7 @@ class AsyncJournal(JournalBase):
         return await self._run(outbox.resolve_refused(entry_id, retry=True))
 
     async def discard_refused(self, entry_id: int) -> bool:
-        """Delete an operation from `enqueue` that the journal rejected, if you do not want to retry it.
+        """Delete an enqueued operation that the journal rejected, if you do not want to retry it.
 
         `outbox` lists such operations with their IDs. See `Journal.discard_refused`.
         """

@@ -271,8 +271,16 @@ class EffectUnresolvedError(_EffectError):
     """Raised when a call ends without a result for an effect that may have happened.
 
     Attributes:
-        reason: One of `run-failed`, `reconcile-failed`, `reconcile-timeout`, `outcome-unrecorded`, `proof-rejected`,
-            `too-early`, `restored`, `owner-silent` and `uncertain`.
+        reason: Why the outcome is not known. The message says what to do in each case.
+
+            - `run-failed`: the function raised an exception, such as a timeout.
+            - `reconcile-failed`, `reconcile-timeout`: the lookup raised an exception, or did not answer in time.
+            - `outcome-unrecorded`: the function ended, but the journal could not store its outcome.
+            - `proof-rejected`: the function returned a value that cannot be stored.
+            - `too-early`: the lookup found nothing, but the request may still arrive. Call again at `retry_at`.
+            - `restored`: the journal was restored, and may have lost the record of an attempt.
+            - `owner-silent`: the process that started the attempt does not respond, but may still be running.
+            - `uncertain`: only an operator can find out whether the effect happened.
         record: The effect's `EffectRecord`, if it has one.
         error: The exception from this call as `Type: text`. The record's error may be from an earlier call.
         advice: Text that replaces the standard message for `reason`.

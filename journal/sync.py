@@ -250,7 +250,7 @@ class Journal(JournalBase):
         return self._run(outbox.resolve_refused(entry_id, retry=True))
 
     def discard_refused(self, entry_id: int) -> bool:
-        """Delete an operation from `enqueue` that the journal rejected, if you do not want to retry it.
+        """Delete an enqueued operation that the journal rejected, if you do not want to retry it.
 
         `enqueue` stores an operation in your own transaction, and the journal checks it only later. `outbox` lists
         those that failed the check, with the `id` to pass here. Return `False` if no rejected operation has this ID.

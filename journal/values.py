@@ -391,11 +391,11 @@ class OutboxEntry(msgspec.Struct, _Response, frozen=True):
 
 
 class Stats(msgspec.Struct, _Response, frozen=True):
-    """Record counts, sizes and commit statistics.
+    """The number of records in a journal, its size, and statistics of its commits.
 
     Attributes:
-        operations: All operations in the log, including those that were compacted or precede a `reset`, and the
-            IDs that retention has not forgotten.
+        operations: All operations in the log, including those that were compacted or precede a `reset`. An
+            operation that retention has deleted still counts while its ID is kept to detect repeats.
         effects: The effects that have a record.
         commits: The commits made through this journal object since it was opened.
         entries: The writes in those commits. `entries / commits` is the mean batch size.

@@ -139,7 +139,8 @@ class App:
     def override(self, location: str | os.PathLike[str], *, replay: bool = False, **options: Any) -> Iterator[Self]:
         """Point the app at another journal for the duration of a `with` block, as in a test.
 
-        You can also replace options such as `clock` or `concurrency`. The app is closed at both ends of the block.
+        You can also replace options such as `clock` or `concurrency`. Entering the block closes the app's
+        current journal, and leaving it closes the other one.
 
         With `replay=True`, each handler runs once more before its job completes. A handler that would take another path
         after a crash is then parked at once, so that the test finds the mistake.

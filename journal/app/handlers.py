@@ -109,7 +109,7 @@ class Handler(Generic[Operation, Returned, Result]):
         Args:
             operation: The handler's argument.
             id: Identifies the job, such as an order number.
-            delay: A duration, or a `datetime` with a time zone, before which the jobs do not start. Only the delay of
+            delay: A duration, or a `datetime` with a time zone, before which the job does not start. Only the delay of
                 the first submission counts.
             connection: Your own PostgreSQL connection, as in `Journal.enqueue`. The job then exists only once that
                 connection's transaction commits. If the journal rejects the value at that point, the job's methods

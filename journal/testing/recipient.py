@@ -56,7 +56,10 @@ class Recipient(Protocol):
     """
 
     def deliveries(self) -> Mapping[Any, int]:
-        """Return how often the provider has performed each effect, by key. Wait for requests in progress first."""
+        """Return how often the provider has performed each effect, by key.
+
+        An implementation must let running requests finish before it counts.
+        """
 
     def clear(self) -> None:
         """Reset all counts before the next crash is tested. Requests in progress must not be counted afterwards."""
@@ -117,7 +120,7 @@ class FakeRecipient:
 
         Raises:
             TypeError, ValueError: If `key` is not a valid effect key.
-            NotPerformed: If `find` proved the key's absence while this request was in transit.
+            NotPerformed: If `find` reported the key as missing while this call was running. Nothing is delivered.
         """
         encoded = _encode(key)
         request_id = crash = None
