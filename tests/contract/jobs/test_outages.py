@@ -371,6 +371,7 @@ def test_slot_that_could_not_be_released_is_freed_later(
 
 
 @pytest.mark.parametrize("options", [{}, {"ordered_by": str}])
+@pytest.mark.lmdb
 def test_worker_finds_a_job_after_a_failed_read_although_nothing_else_is_written(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, options: Any
 ) -> None:

@@ -68,6 +68,7 @@ def test_worker_looks_for_jobs_again_after_a_failed_read(site: Site, app: App, m
         assert job.result(TIMEOUT_SECONDS) == "yes"
 
 
+@pytest.mark.lmdb
 def test_corrupt_row_of_one_handler_does_not_stop_another(site: Site, app: App) -> None:
     def get(keys: Sequence[bytes]) -> Any:
         if reading.handler_cursor_key("broken") in keys:
@@ -84,6 +85,7 @@ def test_corrupt_row_of_one_handler_does_not_stop_another(site: Site, app: App) 
     assert site.done == ["healthy"]
 
 
+@pytest.mark.lmdb
 def test_corrupt_timer_does_not_hold_up_later_ones(site: Site, app: App) -> None:
     def scan(start: bytes, end: bytes, limit: int) -> Any:
         rows = real_scan(start, end, limit)

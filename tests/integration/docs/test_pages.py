@@ -1,5 +1,6 @@
 """Check the examples, paths and commands in the documentation."""
 
+import itertools
 import os
 import pathlib
 import re
@@ -117,9 +118,10 @@ def commands() -> list[str]:
 def test_documented_command_and_options_exist(command: str) -> None:
     words = command.split(" #", maxsplit=1)[0].split()[1:]
     options = [word.split("=")[0] for word in words if word.startswith("-")]
+    subcommand = itertools.takewhile(str.isalpha, words[1:2])
 
     done = subprocess.run(
-        [sys.executable, "-c", "from journal.cli import main; main()", words[0], "--help"],
+        [sys.executable, "-c", "from journal.cli import main; main()", words[0], *subcommand, "--help"],
         env=os.environ | {"COLUMNS": "200", "NO_COLOR": "1", "TERM": "dumb"},
         capture_output=True,
         text=True,
