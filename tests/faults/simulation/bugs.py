@@ -143,7 +143,7 @@ JOB_BUGS: Final = {
     "pause is ignored": Bug(
         Permit,
         "taker",
-        lambda real, permit, **_: real(permit, checks_pause=False),
+        lambda real, permit, now, **_: real(permit, now, checks_pause=False),
         "paused",
         _FLOW | {"pauses": True, "call limits": True},
     ),
