@@ -189,7 +189,7 @@ def test_bash_completes_command_names(tmp_path: Path) -> None:
 
     assert result.stdout.splitlines()[-3:] == [
         "complete -o default -F _journal_completion journal",
-        "status stats streams",
+        "status stats",
         "0",
     ]
 
@@ -203,6 +203,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
         commands: list[tuple[int, list[object]]] = [
             (1, ["status", j.path]),
             (0, ["jobs", j.path]),
+            (0, ["schedules", j.path]),
             (0, ["stats", j.path]),
             (0, ["streams", j.path]),
             (0, ["log", j.path]),
@@ -216,10 +217,11 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             (0, ["resolve", j.path, "charge", "--uncertain", "--at", 6, "--reason", "asked by telephone"]),
             (0, ["compact", j.path, "orders", "--through", 1]),
         ]
-        need_jobs, need_exclusive_access = {"retry", "cancel", "deliver", "retire", "erase"}, {"vacuum", "move"}
-        assert {arguments[0] for _, arguments in commands} == {
-            command.name for command in app.registered_commands if command.rich_help_panel != "PostgreSQL"
-        } - {"demo", "ui", "worker", *need_jobs, *need_exclusive_access}
+        need_an_app = {"check", "retry", "cancel", "deliver", "pause", "resume", "retire", "erase"}
+        need_exclusive_access = {"vacuum", "move", "migrate"}
+        listed = [each for each in app.registered_commands if each.rich_help_panel != "PostgreSQL" and not each.hidden]
+        untested = {command.name for command in listed} - {arguments[0] for _, arguments in commands}
+        assert untested == {"demo", "ui", "worker", "confirm-restored", *need_an_app, *need_exclusive_access}
         for status, arguments in commands:
             command = [sys.executable, "-m", "journal", *map(str, arguments), "--json"]
             result = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)

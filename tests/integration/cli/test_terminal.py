@@ -191,7 +191,7 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
 
 @pytest.mark.parametrize(
     "key_and_position, message",
-    [("charge 2", "position 3, expected 2"), ("letter 8", "is already accepted"), ("charge 3", "Record that")],
+    [("charge 2", "position 3, expected 2"), ("letter 8", "is accepted and cannot be resolved"), ("charge 3", "Record that")],
 )
 def test_resolve_validates_before_prompting(
     terminal: Terminal, unsettled: Path, monkeypatch: pytest.MonkeyPatch, key_and_position: str, message: str
@@ -220,7 +220,7 @@ with journal.open(sys.argv[1]) as j:
 """
 
 
-def test_resolve_warns_about_a_running_effect_before_prompting(tmp_path: Path) -> None:
+def test_resolve_refuses_a_running_effect_before_prompting(tmp_path: Path) -> None:
     directory = str(tmp_path / "journal")
     screen, end = pty.openpty()
     os.write(screen, b"n\n")
@@ -245,6 +245,6 @@ def test_resolve_warns_about_a_running_effect_before_prompting(tmp_path: Path) -
         service.kill()
     os.close(screen)
     os.close(end)
-    warning, question, _ = asked.stderr.partition("charge is in phase intent. Record that")
-    assert (asked.returncode, bool(question)) == (1, True)
-    assert "may still be running" in warning
+    assert asked.returncode == 2
+    assert "is in flight" in asked.stderr
+    assert "Record that" not in asked.stderr
