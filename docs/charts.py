@@ -73,7 +73,8 @@ def render(output: str) -> str:
         elements += panel(list(group), MARGIN + column * PANEL_WIDTH, top)
         bottom = top + PANEL_HEIGHT
 
-    caption = f"Each panel has its own scale. {paragraphs[index - 1]} {paragraphs[0]}"
+    machine = paragraphs[0].partition(";")[0]
+    caption = f"Each panel has its own scale. {paragraphs[index - 1]} {machine}."
     for words in textwrap.wrap(caption, CAPTION_CHARS_MAX):
         bottom += LINE_HEIGHT
         elements.append(text(MARGIN, bottom, words, "note"))
