@@ -170,9 +170,13 @@ class Replay:
             if rank is UNRECORDED and not (self._line or self._returning or self.unreached):
                 return
             bisect.insort(self._line, (rank, next(self._arrivals), turn))
-        while not (yield from self._leave_line(turn)):
-            self._check()
-            yield Block(turn)
+        try:
+            while not (yield from self._leave_line(turn)):
+                self._check()
+                yield Block(turn)
+        except BaseException:  # A call that was cancelled during a commit gets in line after `end`.
+            self.give_way(turn)
+            raise
 
     def _leave_line(self, turn: Turn) -> Steps[bool]:
         if turn.is_async and self._is_next(turn):
@@ -181,7 +185,7 @@ class Replay:
             if not self._is_next(turn):
                 return False
             rank = self._line.pop(0)[0]
-            if rank is not UNRECORDED:
+            if rank is not UNRECORDED and turn in self.turns:
                 self._returning = turn
             self._wake_next()
             return True

@@ -1,0 +1,46 @@
+"""A call that is cancelled during a commit runs on until the commit ends, although its caller has already left."""
+
+import asyncio
+import threading
+import time
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from journal._core.jobs.replay import Replay, Turn
+
+
+@pytest.fixture
+def replay() -> Replay:
+    app: Any = SimpleNamespace(ctx=SimpleNamespace(monotonic=time.monotonic), new_lock=threading.RLock)
+    return Replay(app, lambda: None)
+
+
+def start(replay: Replay, *, is_async: bool) -> Turn:
+    turn = Turn(is_main=False, is_async=is_async, can_block=True, started_at=0)
+    replay.start(turn)
+    return turn
+
+
+def has_to_wait(replay: Replay) -> bool:
+    return next(replay.take_turn(start(replay, is_async=False), (2,)), None) is not None
+
+
+def test_cancelled_call_does_not_stay_in_line(replay: Replay) -> None:
+    cancelled = start(replay, is_async=True)
+    replay.end(cancelled)
+    steps = replay.take_turn(cancelled, (1,))
+    next(steps)
+    with pytest.raises(asyncio.CancelledError):
+        steps.throw(asyncio.CancelledError())
+
+    assert not has_to_wait(replay)
+
+
+def test_cancelled_call_does_not_keep_its_turn(replay: Replay) -> None:
+    cancelled = start(replay, is_async=False)
+    replay.end(cancelled)
+    assert list(replay.take_turn(cancelled, (1,))) == []
+
+    assert not has_to_wait(replay)
