@@ -191,7 +191,11 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
 
 @pytest.mark.parametrize(
     "key_and_position, message",
-    [("charge 2", "position 3, expected 2"), ("letter 8", "is accepted and cannot be resolved"), ("charge 3", "Record that")],
+    [
+        ("charge 2", "position 3, expected 2"),
+        ("letter 8", "is accepted and cannot be resolved"),
+        ("charge 3", "Record that"),
+    ],
 )
 def test_resolve_validates_before_prompting(
     terminal: Terminal, unsettled: Path, monkeypatch: pytest.MonkeyPatch, key_and_position: str, message: str
