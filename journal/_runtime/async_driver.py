@@ -22,9 +22,9 @@ from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_
 from journal._runtime.group_commit import LoopCommits
 from journal._runtime.handle import Handle
 from journal._runtime.singleflight import InFlightCall, current_scope
-from journal._runtime.threads import POLL_SECONDS, LoopWakeup, ThreadCall, call_on_loop, discard_result
+from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, ThreadCall, call_on_loop, discard_result
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import JournalClosedError, JournalError, mark_escaped, unmark_if_older
+from journal.errors import JournalClosedError, JournalError, mark_escaped
 
 T = TypeVar("T")
 
@@ -92,7 +92,7 @@ class AsyncRuntime:
         while (calls := self.handle.in_flight.unfinished()) and time.monotonic() < deadline:
             calls[0].waiters.append((wakeup := LoopWakeup()).set)
             if not calls[0].has_ended():
-                await wakeup.wait(min(POLL_SECONDS, deadline - time.monotonic()))
+                await wakeup.wait(min(WAIT_SECONDS_MAX, deadline - time.monotonic()))
         return not calls
 
 
@@ -325,13 +325,10 @@ class AsyncDriver(Driver, kw_only=True):
                 value = await function()
             elif inspect.isawaitable(value := await in_thread(function)):
                 value = await value
-            if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
-                scope.attempt.confirm()
+            scope.note_return()
             return value
         except Exception as error:
-            unmark_if_older(error, started)
-            if scope.attempt:
-                scope.attempt.note_failure(error)
+            scope.note_failure(error, started)
             raise
         except GeneratorExit as error:
             if not self.commits.loop.is_running():  # The garbage collector is closing this coroutine.
@@ -411,7 +408,7 @@ class AsyncDriver(Driver, kw_only=True):
         wakeup = LoopWakeup()
         with holder.joined(wakeup.set):
             while not holder.has_ended():
-                await wakeup.wait(POLL_SECONDS)
+                await wakeup.wait(WAIT_SECONDS_MAX)
 
     def _is_lost(self) -> bool:
         return self.commits.loop.is_closed() and (self.thread_call is None or self.thread_call.is_done)

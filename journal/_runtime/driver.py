@@ -53,13 +53,14 @@ class Driver(msgspec.Struct, eq=False):
             attempt = RunningAttempt(request.intent, journal_id, time.monotonic(), request.deadline, is_lookup=False)
         elif type(request) is Reconcile:
             attempt = RunningAttempt(request.entry, journal_id, time.monotonic(), None, is_lookup=True)
+        is_run = attempt is not None and not attempt.is_lookup
         outer = current_scope.get()
         if outer is None:
-            return CallScope(self.leases, attempt)
+            return CallScope(self.leases, attempt, is_run)
         calls = (*[call for call in outer.calls if not call.is_released], *self.leases)
         if attempt is None and len(calls) > len(self.leases):
             return CallScope(calls, outer.attempt)
-        return CallScope(calls, attempt)
+        return CallScope(calls, attempt, is_run)
 
     def log(self, request: Log) -> None:
         """Log an event."""

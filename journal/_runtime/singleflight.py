@@ -18,7 +18,13 @@ import msgspec
 
 from journal._core.requests import Acquire, CallbackError
 from journal._records import EffectEntry
-from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError, mark_after_action
+from journal.errors import (
+    EffectConflictError,
+    EffectInFlightError,
+    JournalClosedError,
+    mark_after_action,
+    unmark_if_older,
+)
 
 
 class InFlightCall(msgspec.Struct, eq=False):
@@ -100,17 +106,27 @@ class RunningAttempt(msgspec.Struct, eq=False):
     confirm: Callable[[], None] | None = None
     has_acted: bool = False
 
-    def note_failure(self, error: Exception) -> None:
-        """Keep an exception that follows a helper's success from counting as one of the `not_performed` types."""
-        if self.has_acted:
-            mark_after_action(error)
-
 
 class CallScope(msgspec.Struct, frozen=True):
-    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`."""
+    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`.
+
+    `is_run` is true for the effect's `run` itself, and false for a callback that only runs inside it.
+    """
 
     calls: tuple[InFlightCall, ...]
     attempt: RunningAttempt | None
+    is_run: bool = False
+
+    def note_return(self) -> None:
+        """After the callback has returned, let a helper raise if the effect has not taken place."""
+        if self.is_run and self.attempt and self.attempt.confirm:
+            self.attempt.confirm()
+
+    def note_failure(self, error: Exception, started: float) -> None:
+        """Prepare an exception of the callback, which began at `started` by `time.perf_counter`, for the protocol."""
+        unmark_if_older(error, started)
+        if self.attempt and self.attempt.has_acted:  # It must not count as one of the `not_performed` types.
+            mark_after_action(error)
 
 
 current_scope: Final[ContextVar[CallScope | None]] = ContextVar("journal_scope", default=None)

@@ -14,9 +14,9 @@ from journal._core.requests import Acquire, CallbackError, CallbackExit, Run, St
 from journal._runtime.attempts import Signal
 from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.singleflight import InFlightCall, current_scope
-from journal._runtime.threads import POLL_SECONDS, ThreadCall, Wakeup
+from journal._runtime.threads import WAIT_SECONDS_MAX, ThreadCall, Wakeup
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import EffectInFlightError, mark_escaped, unmark_if_older
+from journal.errors import EffectInFlightError, mark_escaped
 
 T = TypeVar("T")
 
@@ -135,7 +135,7 @@ class SyncDriver(Driver):
         sleeper, wakeup = request.sleeper, Wakeup()
         sleeper.notify = wakeup.set
         if not sleeper.is_woken:
-            wakeup.wait(min(request.seconds or POLL_SECONDS, POLL_SECONDS))
+            wakeup.wait(min(request.seconds or WAIT_SECONDS_MAX, WAIT_SECONDS_MAX))
         sleeper.is_woken = False
 
     def _call(
@@ -145,13 +145,10 @@ class SyncDriver(Driver):
         token = current_scope.set(scope := self.scope(request))
         try:
             value = function(*arguments)
-            if type(request) is Run and request.intent is not None and scope.attempt and scope.attempt.confirm:
-                scope.attempt.confirm()
+            scope.note_return()
             return value
         except Exception as error:
-            unmark_if_older(error, started)
-            if scope.attempt:
-                scope.attempt.note_failure(error)
+            scope.note_failure(error, started)
             raise
         except GeneratorExit as error:
             raise CallbackExit(error) from error
@@ -174,7 +171,7 @@ class SyncDriver(Driver):
             while not call.is_done:
                 if (remaining := signal.deadline - time.monotonic()) <= 0:
                     raise reconcile_timed_out(request.seconds)
-                wakeup.wait(min(remaining, POLL_SECONDS))
+                wakeup.wait(min(remaining, WAIT_SECONDS_MAX))
             return call.result()
         finally:
             signal.cancel()

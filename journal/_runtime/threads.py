@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from journal._core.requests import CallbackExit
 
-POLL_SECONDS: Final = 0.5
+WAIT_SECONDS_MAX: Final = 0.5
 """The longest uninterrupted wait. Python does not wake the main thread for a signal that another thread received."""
 _IDLE_THREADS_MAX: Final = 64
 """Idle threads are kept until the pool closes, because connections that are bound to an ended thread can leak."""
@@ -37,7 +37,7 @@ class Wakeup:
         except RuntimeError:
             pass  # Already set.
 
-    def wait(self, seconds: float = POLL_SECONDS) -> bool:
+    def wait(self, seconds: float = WAIT_SECONDS_MAX) -> bool:
         """Return whether the flag was set in time, and clear it."""
         return self._lock.acquire(True, seconds)
 

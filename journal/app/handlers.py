@@ -29,7 +29,7 @@ from journal._core.requests import Read, Steps
 from journal._core.validation import check_bool, check_iterable
 from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX
 from journal._records import CallKind, EventRecord, JobRecord, OutboxRow
-from journal._runtime.threads import POLL_SECONDS, LoopWakeup, Wakeup
+from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, Wakeup
 from journal._store import Reader, Row, Write
 from journal.app import scope
 from journal.app.functions import Function
@@ -275,7 +275,7 @@ class Job(Generic[Result]):
                 if any(worker.is_on_own_loop() for worker in session.workers.copy()):
                     raise RuntimeError("result() would block the worker's event loop; await result_async() instead")
                 session.waiters.poll(waiter, row)
-                wakeup.wait(min(seconds, POLL_SECONDS))
+                wakeup.wait(min(seconds, WAIT_SECONDS_MAX))
 
     @scope.tracked
     async def result_async(self, timeout: Duration | None = None) -> Result:  # noqa: ASYNC109 - as in result

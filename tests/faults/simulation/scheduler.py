@@ -12,7 +12,7 @@ from typing import Any, Final
 from greenlet import getcurrent, greenlet
 
 from journal import NotPerformed
-from journal._runtime.threads import POLL_SECONDS
+from journal._runtime.threads import WAIT_SECONDS_MAX
 from tests.support.stubs import Boom
 
 SECOND: Final = 1_000_000_000
@@ -150,7 +150,7 @@ def pause(steps: int = 0) -> None:
 
 
 class Wakeup:
-    """Replaces the journal's `Wakeup`. A wait for `POLL_SECONDS` never times out, so a lost wakeup is a deadlock."""
+    """Replaces the journal's `Wakeup`. A wait for `WAIT_SECONDS_MAX` never times out, so a lost wakeup is a deadlock."""
 
     def __init__(self) -> None:
         self._is_set = False
@@ -162,10 +162,10 @@ class Wakeup:
         if self._waiter is not None:
             self._waiter.wake()
 
-    def wait(self, seconds: float = POLL_SECONDS) -> bool:
+    def wait(self, seconds: float = WAIT_SECONDS_MAX) -> bool:
         """Block until `set` is called, and return whether it was."""
         thread = self._waiter = getcurrent()
-        has_timeout = seconds < POLL_SECONDS
+        has_timeout = seconds < WAIT_SECONDS_MAX
         if has_timeout:
             self._waiter.scheduler.set_timer(thread, seconds)
         try:
