@@ -8,6 +8,7 @@ explicitly. A new feature adds tables and record types here, and no methods.
 # ruff: noqa: PLC0414 - the names of `_packing` are part of this interface
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
@@ -257,6 +258,10 @@ class OwnerStatus(msgspec.Struct, frozen=True):
     host: str | None = None
 
 
+class LastPage(list[Row[Any]]):
+    """A result of `Reader.scan` that is known to reach the end of its range. That saves a remote store one more read."""
+
+
 class Reader(Protocol):
     """Reads that detect corruption, and never report a corrupt row as absent. Each call sees one consistent state."""
 
@@ -267,7 +272,10 @@ class Reader(Protocol):
         """Return the row for each key. Raise `CorruptRecordError` if one of them, or its record, may be corrupt."""
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
-        """Return the first rows with `start <= key < end`, corrupt ones included. Only an empty list marks the end."""
+        """Return the first rows with `start <= key < end`, corrupt ones included.
+
+        A short list does not mark the end of the range. Only an empty list or a `LastPage` does.
+        """
 
     def read_log(self, after: int, limit: int) -> list[Row]:
         """Return the next records, corrupt ones included. Only an empty list marks the end."""
@@ -456,6 +464,21 @@ def key_range(key: bytes) -> KeyRange:
     return key, key + b"\x00"
 
 
+class BatchReader(ABC):
+    """A `Reader` that can send several reads in one round trip. Use it through `read_together`."""
+
+    @abstractmethod
+    def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
+        """Send the first read of each function, and return a reader that knows their results."""
+
+
+def read_together(reader: Reader, *functions: Callable[[Reader], Any]) -> list[Any]:
+    """Call functions that only read, in order, and return their results. Their first reads may share a round trip."""
+    if isinstance(reader, BatchReader):
+        reader = reader.prefetch(functions)
+    return [function(reader) for function in functions]
+
+
 def scan_all(reader: Reader, prefix: bytes) -> Iterator[Row]:
     """Yield every row whose key starts with `prefix`, reading a page at a time."""
     return scan_range(reader, prefix, prefix_end(prefix))
@@ -465,6 +488,8 @@ def scan_range(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORD
     """Yield every row with `start <= key < end`, reading `page` rows at a time."""
     while rows := reader.scan(start, end, page):
         yield from rows
+        if isinstance(rows, LastPage):
+            return
         start = rows[-1].key + b"\x00"
 
 

@@ -62,7 +62,8 @@ class MemoryStore:
     def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
         with self._snapshot():
             first = bisect.bisect_left(self._sorted_keys, start)
-            return [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
+            rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
+            return _store.LastPage(rows) if len(rows) < limit else rows
 
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         with self._snapshot():

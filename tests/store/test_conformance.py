@@ -30,6 +30,7 @@ from journal._store import (
     CURSORS,
     EFFECTS,
     OPEN,
+    PAGE_BYTES_MAX,
     PRUNED,
     STEPS,
     STREAMS,
@@ -47,7 +48,10 @@ from journal._store import (
     identity_key,
     index_keys,
     pack_u64,
+    prefix_end,
+    read_together,
     scan_all,
+    scan_range,
 )
 
 KEY = b"\x01key"
@@ -233,6 +237,22 @@ def test_scan_is_sorted_by_bytes_and_bounded(store: Store) -> None:
     assert [row.record.key for row in scan_all(store, OPEN)] == keys
     assert [row.record.key for row in store.scan(OPEN + keys[1], OPEN + keys[3], 10)] == keys[1:3]
     assert len(store.scan(OPEN, OPEN + b"\xff", 3)) == 3
+
+
+def test_scan_goes_on_after_a_page_that_was_cut_short_by_its_size(store: Store) -> None:
+    keys = [KEY + name for name in (b"a", b"b", b"c")]
+    commit(store, Write(records=[StepRecord(key, 5, b"1" * (PAGE_BYTES_MAX // 2)) for key in keys]))
+
+    assert [row.record.key for row in scan_all(store, STEPS)] == keys
+
+
+def test_functions_that_read_together_may_read_more_than_once(store: Store) -> None:
+    add_steps(store, 3)
+
+    def count_steps(reader: Reader) -> int:
+        return len(list(scan_range(reader, STEPS, prefix_end(STEPS), page=1)))
+
+    assert read_together(store.unconfirmed(set()), lambda reader: reader.head(), count_steps) == [3, 3]
 
 
 def test_rewrite_replaces_a_record_and_keeps_the_chain(store: Store) -> None:

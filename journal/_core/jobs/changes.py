@@ -121,7 +121,7 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
             writes = _suspend(reader, row, ending, at, counts)
         return combine([*writes, *counts.writes()])
 
-    return Decision(decide)
+    return Decision(decide, prefetch=2 if ending.needs else 1)
 
 
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from journal._core.jobs.states import change, supersede
 from journal._core.requests import Context
 from journal._job_keys import LIMITS, Topic
 from journal._records import JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, Reader, Row, Write, index_keys
+from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
@@ -37,6 +37,8 @@ _EXTRA_WAITERS: Final = 16
 """Waiters that are read beyond the free capacity, because some may turn out to need another count first."""
 _END_OF_LINE_NS: Final = 1_000_000_000
 """The jobs that have joined a line within this time are its end."""
+_EQUAL_TIMES_NS: Final = 100_000_000
+"""Jobs that get in line within one such interval ask the same query, so that a remote store has to answer only one."""
 
 
 def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[bytes, ...]:
@@ -62,6 +64,7 @@ def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
     If so, a newer call can get in line too without reading the count. That changes with every start, so on PostgreSQL a
     decision that reads it often has to be repeated, and delays the calls that may start.
     """
+    since -= since % _EQUAL_TIMES_NS
     prefix = keys.waiters_prefix(Topic.LIMIT + count)
     start = prefix + keys.limit_rank(0, max(since - _END_OF_LINE_NS, 0), b"")
     end = prefix + keys.limit_rank(0, since, b"")
@@ -257,7 +260,10 @@ class Counts:
                 self._jobs[job] = change(row, "wake", self._now)
             else:
                 self._jobs[job] = self._grant(count, row)
-        count.has_waiters = bool(rows) and bool(first_rows(self._reader, prefix, 1, rows[-1].key + b"\x00"))
+        if not rows or isinstance(rows, LastPage):
+            count.has_waiters = False
+        else:
+            count.has_waiters = bool(first_rows(self._reader, prefix, 1, rows[-1].key + b"\x00"))
 
     def _grant(self, count: Count, row: Row[JobRecord]) -> Write:
         """Wake the first job in line for `count`, or move it to the line of another count that it needs."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from journal import _job_keys as keys
@@ -77,20 +78,25 @@ class Permit:
             return None
         return {keys.pause_key("effect", self._policy.name): 0, LIMITS + self.counts()[0]: 0}
 
+    def check_line(self) -> Steps[None]:
+        """Raise `Delayed` if a job's new call would only find that other jobs are waiting. That needs no commit."""
+        if self.since or not self._job or not self._policy.limits:
+            return
+        self.since, first = self._app.ctx.now(), self.counts()[0]
+        if (yield Read(partial(has_just_joined, count=first, since=self.since), basis=set())):
+            raise Delayed(first)
+
     def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
         """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
         `now` is the recorded time of the call's start.
         """
         app, wanted = self._app, self.counts()
-        is_new_in_line = bool(self._job and self._policy.limits and not self.since)
         self.since = self.since or now
         rank = keys.limit_rank(0, self.since, self._job or b"\xff")
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
-            if is_new_in_line and has_just_joined(reader, wanted[0], now):
-                raise Delayed(wanted[0])
             pause_key = keys.pause_key("effect", self._policy.name)
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
@@ -110,6 +116,7 @@ class Permit:
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
         if self._policy.limits or (yield from self._may_be_held()):
+            yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
 

@@ -11,7 +11,7 @@ import itertools
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -27,6 +27,8 @@ from journal._store import PAGE_RECORDS, TIME_MAX, Basis, Conflict, Decision, Re
 from journal.errors import CorruptRecordError, error_text
 
 Result = Receipt | Conflict | BaseException
+
+_TIMER_TAKEOVER_NS: Final = 250_000_000
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -76,7 +78,7 @@ class Queue:
 
     Attributes:
         worker: The worker's ID, under which jobs can be assigned to it.
-        next_timer_at: The time of the first row of `TIMERS`.
+        next_timer_at: When this worker should fire the first row of `TIMERS`.
         unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
         blocked: The handlers whose limits are full, each with the time at which they may have room.
@@ -96,6 +98,8 @@ class Queue:
         self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
         self._is_isolating = False
         self._head = -1
+        self._is_growing = False
+        self._listed: list[bytes] = []
         self._submitted: deque[str] = deque()
         self._turns: dict[tuple[str, int], int] = {}
         self._turn_numbers = itertools.count(1)
@@ -116,42 +120,60 @@ class Queue:
         self._submitted.append(stream)
 
     def survey(self) -> Steps[bool]:
-        """Find the handlers that have work, and the next timer. If the log has not grown, return false after one read."""
-        head = yield Read(lambda reader: reader.head(), basis=set())
-        if head == self._head:
+        """Find the handlers that have work, and the next timer. Return whether a worker was listed or unlisted.
+
+        While the log does not grow, only its head is read.
+        """
+        if not self._is_growing and not self.is_stale and (yield Read(_read_head, basis=set())) == self._head:
             return False
-        self._head = head
+        listed = self._listed
         try:
-            yield Read(self._survey_handlers, basis=set())
-            # In this order, a job is found even if another worker fires its timer between the reads.
-            yield Read(self.read_next_timer, basis=set())
             basis: Basis = set()
-            yield Read(partial(self._survey_lanes, basis), basis=basis)
+            yield Read(partial(self._survey, basis), basis=basis)
         except BaseException:
             self.invalidate()
             raise
-        return True
+        return self._listed != listed
+
+    def _survey(self, basis: Basis, reader: Reader) -> None:
+        previous, self._head = self._head, 0
+        # In this order, a job is found even if another worker fires its timer between the reads.
+        head, handlers, timers, ready, workers = store.read_together(
+            reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
+        )
+        if not self.is_stale:  # Otherwise another thread has called `invalidate` since the reads began.
+            self._head = head
+        self._is_growing = previous not in (head, -1)
+        self._listed = workers
+        self._note_handlers(handlers)
+        self._note_timer(timers)
+        self._survey_lanes(ready, basis, reader)
 
     def share_with(self, workers: dict[int, WorkerRow]) -> None:
         """Note the live background workers, by ID. If they have changed, so have the shares of the cached jobs."""
         if workers.keys() != self._workers.keys():
+            self.invalidate()  # Another worker may now be the one that fires timers.
             for lanes in self._lanes.values():
                 for lane in lanes.values():
                     lane.forget()
         self._workers = workers
 
-    def _survey_handlers(self, reader: Reader) -> None:
+    def _read_handlers(self, reader: Reader) -> list[Row[Any] | None] | None:
         wanted = [keys.ISOLATED]
         for handler in self.handlers.values():
             wanted += (*reading.backlog_keys(handler.name, handler.stream), keys.pause_key("handler", handler.name))
         try:
-            isolated, *rows = reader.get(wanted)
-        except CorruptRecordError:  # Let each handler read for itself, so that only one of them fails.
-            self._paused.clear()
+            return reader.get(wanted)
+        except CorruptRecordError:
+            return None
+
+    def _note_handlers(self, found: list[Row[Any] | None] | None) -> None:
+        self._paused.clear()
+        if found is None:  # A row is corrupt. Let each handler read for itself, so that only one of them fails.
             self._submitted += {handler.stream for handler in self.handlers.values()}
             return
+        isolated, *rows = found
         self._is_isolating = isolated is not None
-        self._paused.clear()
         self.blocked.clear()
         for index, handler in enumerate(self.handlers.values()):
             last, cursor, pause = rows[3 * index : 3 * index + 3]
@@ -169,20 +191,21 @@ class Queue:
             lanes[b""] = Backlog(handler, self._app.ctx.monotonic)
         lanes[b""].has_more = True
 
-    def _survey_lanes(self, basis: Basis, reader: Reader) -> None:
-        """Read the first jobs of every lane. Each read skips the rest of the last lane that it has found."""
+    def _survey_lanes(self, rows: list[Row[JobRecord]], basis: Basis, reader: Reader) -> None:
+        """Find the first jobs of every lane, from the first `rows` of `READY`. A further read skips the rest of a lane."""
         for lanes in self._lanes.values():
             for prefix in [prefix for prefix in lanes if prefix]:
                 del lanes[prefix]
         self.foreign_lanes = {}
-        start = keys.READY
-        while rows := reading.first_rows(reader, keys.READY, PAGE_JOBS, start):
+        while rows:
             groups = [list(group) for _, group in itertools.groupby(rows, lambda row: keys.lane_prefix(row.record))]
             for group in groups:
                 if lane := self._lane_of(group[0].record):
                     share = self._share(group[0].record.handler, lane)
                     lane.fill(group, share, basis, has_more=group is groups[-1] and len(rows) == PAGE_JOBS)
-            start = store.prefix_end(keys.lane_prefix(rows[-1].record))
+            if isinstance(rows, store.LastPage):
+                return
+            rows = _read_ready(reader, store.prefix_end(keys.lane_prefix(rows[-1].record)))
 
     def _lane_of(self, job: JobRecord) -> Lane | None:
         """Return the lane of a ready job, or `None` if this worker may not claim it."""
@@ -206,8 +229,23 @@ class Queue:
 
     def read_next_timer(self, reader: Reader) -> None:
         """Update `next_timer_at`."""
-        rows = reading.first_rows(reader, keys.TIMERS, 1)
-        self.next_timer_at = int.from_bytes(rows[0].key[1:9]) if rows else TIME_MAX
+        self._note_timer(_read_first_timer(reader))
+
+    def _note_timer(self, rows: list[Row[Any]]) -> None:
+        if rows:
+            self.next_timer_at = self._firing_time(int.from_bytes(rows[0].key[1:9]), rows[0].record.at)
+        else:
+            self.next_timer_at = TIME_MAX
+
+    def _firing_time(self, due_at: int, written_at: int) -> int:
+        """Return when this worker should fire a timer.
+
+        If all workers fired it at once, all but one would conflict. So the first worker is on time, and the others step
+        in only if that one is busy or dead.
+        """
+        if self.worker == min(self._workers, default=self.worker):
+            return due_at
+        return max(due_at, written_at) + _TIMER_TAKEOVER_NS
 
     def observe(self, changed: Iterable[Row[Any]]) -> None:
         """Take account of records that this worker has written, which saves it a survey."""
@@ -216,7 +254,7 @@ class Queue:
             if isinstance(record, LimitRecord):
                 self.blocked.clear()
                 if record.check_at is not None:
-                    self.next_timer_at = min(self.next_timer_at, record.check_at)
+                    self.next_timer_at = min(self.next_timer_at, self._firing_time(record.check_at, record.at))
             elif isinstance(record, JobRecord):
                 self._observe_job(record)
 
@@ -232,7 +270,7 @@ class Queue:
         elif job.gather and not job.topics:
             self.next_timer_at = 0
         elif job.due_at is not None:
-            self.next_timer_at = min(self.next_timer_at, job.due_at)
+            self.next_timer_at = min(self.next_timer_at, self._firing_time(job.due_at, job.at))
 
     def needs_intake(self) -> bool:
         """Return whether `admit` has anything to do."""
@@ -480,6 +518,22 @@ class Queue:
                 del lanes[prefix]
             if not lanes:
                 del self._lanes[name]
+
+
+def _read_head(reader: Reader) -> int:
+    return reader.head()
+
+
+def _read_first_timer(reader: Reader) -> list[Row[Any]]:
+    return reading.first_rows(reader, keys.TIMERS, 1)
+
+
+def _read_ready(reader: Reader, start: bytes = b"") -> list[Row[JobRecord]]:
+    return reading.first_rows(reader, keys.READY, PAGE_JOBS, start)
+
+
+def _read_worker_keys(reader: Reader) -> list[bytes]:
+    return [row.key for row in store.scan_all(reader, store.WORKERS)]
 
 
 def _rank(turns: dict[tuple[str, int], int], lane: Lane) -> tuple[int, int, int, int]:

@@ -78,11 +78,11 @@ def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | N
 
 
 def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") -> list[Row[Any]]:
-    """Read up to `limit` valid rows with a prefix, from the key `start`. Only an empty list marks the end."""
+    """Read up to `limit` valid rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
     start, end = max(start, prefix), store.prefix_end(prefix)
     while rows := reader.scan(start, end, limit):
         if valid := [row for row in rows if row.problem is None]:
-            return valid
+            return type(rows)(valid)
         start = rows[-1].key + b"\x00"
     return []
 

@@ -103,6 +103,7 @@ class Recorder:
             result = yield from self.record_all([update], combine([write, Write(guards)]))
             if isinstance(result, Receipt) or not any(result.rows[len(write.guards) :]):
                 return result
+        yield from permit.check_line()
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at, checks_pause=True)))
 
     def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:

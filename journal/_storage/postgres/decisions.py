@@ -8,7 +8,7 @@ that is out of date only causes a retry.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ import msgspec
 from journal._storage.postgres.format import unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.session import ServerSession
-from journal._store import Decision, KeyRange, Pending
+from journal._store import Decision, KeyRange, Pending, Reader
 
 _PREFETCH_DECISIONS_MAX: Final = 64
 """Bounds the size of a reply, to which each decision can add a page."""
@@ -60,19 +60,20 @@ class DecisionReader(QueryReader):
 
 
 class _UnknownResultError(BaseException):
-    """Ends a decision at the first query that has not been sent."""
+    """Ends a function at the first query that has not been sent."""
+
+    def __init__(self, query: bytes) -> None:
+        self.query = query
 
 
 class _PrefetchReader(QueryReader):
     def __init__(self, results: Results) -> None:
-        self.wanted: bytes | None = None
         self.has_read = False
         self._results = results
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         if query not in self._results:
-            self.wanted = query
-            raise _UnknownResultError
+            raise _UnknownResultError(query)
         self.has_read = True
         return unpack(self._results[query])
 
@@ -103,12 +104,23 @@ def prefetch(session: ServerSession, writes: Sequence[Pending]) -> Results:
         waiting = interrupted
 
 
+def first_queries(functions: Iterable[Callable[[Reader], Any]]) -> list[bytes]:
+    """Return the first query of each function. The functions must read something, and do nothing else before."""
+    queries = []
+    for function in functions:
+        try:
+            function(_PrefetchReader({}))
+        except _UnknownResultError as unknown:
+            queries.append(unknown.query)
+    return queries
+
+
 def _next_query(pending: Pending, decision: Decision, results: Results) -> bytes | None:
     reader = _PrefetchReader(results)
     try:
         decision.decide(reader, {})
-    except _UnknownResultError:
-        return reader.wanted
+    except _UnknownResultError as unknown:
+        return unknown.query
     except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
         if not (reader.has_read and isinstance(error, Exception)):
             pending.result = error

@@ -14,6 +14,7 @@ from journal._store import (
     PAGE_BYTES_MAX,
     STREAMS,
     KeyRange,
+    LastPage,
     OperationPage,
     Row,
     key_range,
@@ -42,7 +43,11 @@ class QueryReader:
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
         query = encode_query("scan", low=start, high=end, count=limit)
-        return list(map(load_row, self.fetch(query, [(start, end)])))
+        page: list[PackedRow] = self.fetch(query, [(start, end)])
+        rows = map(load_row, page)
+        if len(page) < limit and sum(len(value or body or b"") for _, _, value, _, _, body in page) < PAGE_BYTES_MAX:
+            return LastPage(rows)
+        return list(rows)
 
     def read_log(self, after: int, limit: int) -> list[Row]:
         rows = []

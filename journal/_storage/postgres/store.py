@@ -11,11 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
+import msgspec
+
 from journal import _platform
 from journal._storage.lmdb.endpoint import write_backup
 from journal._storage.postgres import owners
 from journal._storage.postgres.binary import to_array, to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client, StatementError
+from journal._storage.postgres.decisions import Results, first_queries
 from journal._storage.postgres.format import to_literal, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
@@ -24,7 +27,7 @@ from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
-from journal._store import Basis, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
+from journal._store import Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
 from journal.errors import JournalError, JournalUnavailableError
 from journal.values import Finding
 
@@ -88,9 +91,9 @@ class PostgresStore(QueryReader):
         with self._read_slot():
             return unpack(self.session.read(query))
 
-    def _fetch_unconfirmed(self, basis: Basis, query: bytes) -> Any:
+    def _send_unconfirmed(self, basis: Basis, queries: list[bytes]) -> list[msgspec.Raw]:
         with self._read_slot():
-            return unpack(self.session.read_unconfirmed([query], basis)[0])
+            return self.session.read_unconfirmed(queries, basis)
 
     @contextlib.contextmanager
     def _read_slot(self) -> Iterator[None]:
@@ -107,7 +110,7 @@ class PostgresStore(QueryReader):
         self._writer.commit(self, take(), deadline)
 
     def unconfirmed(self, basis: Basis) -> Reader:
-        return _UnconfirmedReader(partial(self._fetch_unconfirmed, basis))
+        return _UnconfirmedReader(partial(self._send_unconfirmed, basis), {})
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         asked_at = _platform.uptime_ns()
@@ -206,9 +209,16 @@ class PostgresStore(QueryReader):
         raise TypeError("rebuild works only on an LMDB journal; on PostgreSQL, use REINDEX or restore a backup")
 
 
-class _UnconfirmedReader(QueryReader):
-    def __init__(self, fetch: Callable[[bytes], Any]) -> None:
-        self._fetch = fetch
+class _UnconfirmedReader(QueryReader, BatchReader):
+    """`send` returns the result of each query. Those in `known` are not sent again."""
+
+    def __init__(self, send: Callable[[list[bytes]], list[msgspec.Raw]], known: Results) -> None:
+        self._send = send
+        self._known = known
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
-        return self._fetch(query)
+        return unpack(self._known[query] if query in self._known else self._send([query])[0])
+
+    def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
+        queries = first_queries(functions)
+        return _UnconfirmedReader(self._send, dict(zip(queries, self._send(queries), strict=True)))

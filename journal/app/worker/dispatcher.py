@@ -74,6 +74,7 @@ class Dispatcher:
         self._slots = Slots(concurrency, loop, self._wakeup.set)
         self._shift: _Shift | None = None
         self._endings: dict[Ended, Write | Decision] = {}
+        self._batch_until = 0.0  # in monotonic seconds
         self._pid = os.getpid()
         self._thread = 0
         self._is_stopping = False
@@ -233,10 +234,22 @@ class Dispatcher:
         """Do the work that is due. Return whether more may be due, so that the caller should not sleep."""
         self._collect()
         has_progressed = self._run_services(shift)
+        self._wait_for_short_jobs()
         with self._reporting():
             has_progressed |= self._commit_and_claim(shift, 0 if self._is_stopping else self._slots.free())
         self._slots.start()
         return has_progressed
+
+    def _wait_for_short_jobs(self) -> None:
+        """If jobs have ended without making a call, give the ones that were just started a moment to end too.
+
+        Otherwise the slots fall into two groups that commit in turns, which halves the rate if commits are slow.
+        """
+        if not self._endings or any(ended.task.runner and ended.task.runner.execution.calls for ended in self._endings):
+            return
+        while self._slots.tasks and (remaining := self._batch_until - time.monotonic()) > 0:
+            self._wakeup.wait(remaining)
+            self._collect()
 
     def _run_services(self, shift: _Shift) -> bool:
         has_progressed, now = False, time.monotonic()
@@ -270,12 +283,16 @@ class Dispatcher:
         steps = shift.queue.claim(
             free, [write for _, write in endings], is_busy=bool(slots.tasks), has_suspect=slots.has_suspect()
         )
+        started = time.monotonic()
         with session.claim_lock:
             outcome = session.run(steps)
             for claim in outcome.claims:
                 runner = Runner(self._sessions, session, claim, lambda: self._is_stopping)
                 work = runner.run_async if runner.is_async else runner.run
                 slots.add(Task(session, claim.row.position, work, runner.is_async, runner))
+        if outcome.claims:
+            now = time.monotonic()
+            self._batch_until = now + min((now - started) / 4, POLL_SECONDS)
         self.note(outcome.changed)
         for (ended, write), result in zip(endings, outcome.results, strict=True):
             self._after_ending(ended, write, result)

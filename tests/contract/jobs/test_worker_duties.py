@@ -39,6 +39,23 @@ def test_worker_takes_over_the_share_of_a_busy_one(app: App) -> None:
             blocker.open()
 
 
+@pytest.mark.usefixtures("eager")
+def test_worker_fires_a_timer_that_the_first_one_has_missed(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fire_unless_first(self: services.Services) -> bool:
+        return self._queue.worker != min(self._queue._workers, default=self._queue.worker) and fire_timers(self)
+
+    fire_timers = services.Services.fire_timers
+    monkeypatch.setattr(services.Services, "fire_timers", fire_unless_first)
+    job = app.handler(name="work")(lambda _: app.sleep("pause", 60)).submit(1, id="a")
+    site.recover()
+    with app.worker(), app.worker():
+        site.clock.advance(61)
+
+        assert job.result(TIMEOUT_SECONDS) is None
+
+
 def test_worker_reads_past_pages_of_cancelled_jobs(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lanes, "PAGE_RECORDS", 1)
     monkeypatch.setattr(lanes, "PAGE_JOBS", 1)
