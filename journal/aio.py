@@ -1,4 +1,4 @@
-"""`AsyncJournal`, the asyncio API."""
+"""`AsyncJournal` and `open_async`: the asyncio API of the event journal, which stores events and records effects."""
 
 from __future__ import annotations
 
@@ -59,9 +59,10 @@ def _with_parameters_of(source: Callable[P, Any]) -> Callable[[Callable[..., T]]
 
 @_with_parameters_of(open_sync)
 def open_async(path: str | os.PathLike[str], **options: Any) -> Opening:
-    """Open a journal for asyncio. Await the result, or use it in `async with`.
+    """Open a journal for use with asyncio, and create it if it does not exist yet.
 
-    The parameters and errors are those of `journal.open`.
+    Write `async with journal.open_async("orders.journal") as j:`, or await the result and close the journal yourself.
+    Either way, you get an `AsyncJournal`. The parameters and errors are those of `journal.open`.
     """
     arguments = inspect.signature(open_async).bind(path, **options)
     arguments.apply_defaults()
@@ -107,9 +108,12 @@ class Opening:
 
 
 class AsyncJournal(JournalBase):
-    """An open journal for asyncio, created by `journal.open_async`. It has the methods of `Journal`.
+    """An open journal for asyncio, which stores events and records effects. Create it with `journal.open_async`.
 
-    Callbacks may be coroutine functions. A plain function runs in a worker thread, and an awaitable result is awaited.
+    It has the same methods as `Journal`. Await them, or use `async for` with those that yield items.
+
+    The functions that you pass to its methods, such as `run` and `reconcile`, may be `async def`. A plain function runs
+    in another thread, so that it does not block the event loop. If it returns an awaitable, that is awaited.
     """
 
     def __init__(self, handle: Handle) -> None:
@@ -127,17 +131,18 @@ class AsyncJournal(JournalBase):
 
     @property
     def sync(self) -> Journal:
-        """The blocking API of this open journal, for use in other threads.
+        """This same journal as a `Journal` with blocking methods, for code that runs in another thread.
 
-        Its methods raise `RuntimeError` in an event loop's thread.
+        Calling those methods in an event loop's thread raises `RuntimeError`, because they would block the loop.
         """
         return self._sync
 
     async def close(self) -> None:
-        """Wait up to `wait_timeout` for running effects, then close the journal.
+        """Wait for running effects to finish, then close the journal.
 
-        An async effect that is still running then is cancelled, and is left without an outcome. A plain function cannot
-        be stopped. Its result is not recorded, and other users of the journal see the effect as running until it ends.
+        The wait lasts at most the `wait_timeout` that the journal was opened with. An `async def` effect that is still
+        running then is cancelled, and counts as interrupted. A plain function cannot be cancelled. Its result is not
+        recorded, and other processes see the effect as running until the function ends.
 
         Raises:
             RuntimeError: It was called inside an effect.
@@ -145,7 +150,7 @@ class AsyncJournal(JournalBase):
         await self._runtime.close()
 
     async def aclose(self) -> None:
-        """Close the journal. `contextlib.aclosing` uses this name."""
+        """Close the journal, exactly like `close`. This name exists so that `contextlib.aclosing` works."""
         await self.close()
 
     async def append(
@@ -158,9 +163,14 @@ class AsyncJournal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
-        """Store an operation (an event) at the end of a stream (a named list of operations).
+        """Store an event, called an operation, at the end of a named list of events, called a stream.
 
-        See `Journal.append`. If the call is cancelled while it waits for its turn to write, nothing is written.
+        For example: `await j.append("orders", {"total": 1200}, op_id="order-7")`. The result is a `Committed`, which
+        has the operation with its number and time. It is safe to repeat the call, because an `op_id` is stored only
+        once.
+
+        This is the async form of `Journal.append`, which has the details. If the call is cancelled while it waits for
+        its turn to write, nothing is written.
         """
         (result,) = await self._run(
             append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
@@ -176,7 +186,13 @@ class AsyncJournal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> list[values.Committed | values.AlreadyCommitted]:
-        """Commit several operations atomically. See `Journal.append_all`."""
+        """Store several events (operations) at the end of a stream (a named list of events). All or none are stored.
+
+        Pass pairs of an ID and an operation, as in `await j.append_all("orders", [("o-1", first), ("o-2", second)])`.
+        The returned list has one result for each pair, in the same order.
+
+        This is the async form of `Journal.append_all`, which has the details.
+        """
         return await self._run(
             append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
         )
@@ -184,83 +200,155 @@ class AsyncJournal(JournalBase):
     async def enqueue(
         self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = ""
     ) -> None:
-        """Append an operation only if your own PostgreSQL transaction commits.
+        """Store an event (an operation) only if your own database transaction commits. PostgreSQL only.
 
-        See `Journal.enqueue`. `connection` is an asyncio connection or session of psycopg or SQLAlchemy.
+        Use it instead of `append` to change your tables and record the event together. The operation is written in your
+        transaction to a waiting table, the outbox. Later, `drain` or a worker moves it into the journal. The checks of
+        `append`, such as that for a reused `op_id`, happen only then.
+
+        This is the async form of `Journal.enqueue`, which has the details. Here, `connection` is an asyncio connection
+        or session of psycopg or SQLAlchemy.
         """
         entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
         await self._handle.enqueue_async(connection, [entry])
 
     async def drain(self) -> int:
-        """Append the operations that `enqueue` stored in your own transactions, and return how many were new.
+        """Move the events that are waiting in the outbox into the journal, and return how many were new.
 
-        See `Journal.drain`.
+        The outbox is a PostgreSQL table. `enqueue` and `submit(..., connection=...)` write events (operations) to it as
+        part of your own transaction. You rarely need this call, because `recover`, `wait` and workers make it for you.
+
+        This is the async form of `Journal.drain`, which has the details.
         """
         self._handle.check_writable()
         return await self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     async def outbox(self) -> list[values.OutboxEntry]:
-        """List the operations from `enqueue` that are not in the journal yet, because they wait or were rejected.
+        """List the events (operations) that your own transactions have stored, but that are not in the journal yet.
 
-        See `Journal.outbox`.
+        `enqueue` and `submit(..., connection=...)` write them to a PostgreSQL table called the outbox, and a worker or
+        `drain` moves them into the journal. An entry's `reason` is `None` while it waits for that, or the error if the
+        journal rejected it. The list is sorted by `id`.
+
+        This is the async form of `Journal.outbox`.
         """
         return await self._read(outbox.list_entries, is_long=True)
 
     async def retry_refused(self, entry_id: int) -> bool:
-        """Give an operation from `enqueue` that the journal rejected another try, after you have fixed the cause.
+        """Try again to store an event that the journal rejected, after you have fixed the cause.
 
-        `outbox` lists such operations with their IDs. See `Journal.retry_refused`.
+        This applies to events from `enqueue` or `submit(..., connection=...)`. Those wait in a table called the outbox,
+        and stay there if they fail the journal's checks. `outbox()` lists them, each with the `id` to pass as
+        `entry_id`.
+
+        Return `True` if the entry is waiting to be stored again, or `False` if no rejected entry has this ID.
+
+        This is the async form of `Journal.retry_refused`.
         """
         return await self._run(outbox.resolve_refused(entry_id, retry=True))
 
     async def discard_refused(self, entry_id: int) -> bool:
-        """Delete an enqueued operation that the journal rejected, if you do not want to retry it.
+        """Delete an event that the journal rejected, if you do not want to retry it.
 
-        `outbox` lists such operations with their IDs. See `Journal.discard_refused`.
+        This applies to events from `enqueue` or `submit(..., connection=...)`. Those wait in a table called the outbox,
+        and stay there if they fail the journal's checks. `outbox()` lists them, each with the `id` to pass as
+        `entry_id`.
+
+        Return `True` if the entry was deleted, or `False` if no rejected entry has this ID.
+
+        This is the async form of `Journal.discard_refused`.
         """
         return await self._run(outbox.resolve_refused(entry_id, retry=False))
 
     def read(
         self, stream: str | None = None, *, after: int = 0, limit: int | None = None
     ) -> AsyncIterator[values.Committed]:
-        """Yield the stored operations of one stream or of all, oldest first. See `Journal.read`."""
+        """Yield the events (operations) that were stored with `append`, oldest first. Use it with `async for`.
+
+        Each item is a `Committed`, with the event in its `operation` field. `stream` selects the events that were
+        appended under that name. To continue an earlier read, pass the `position` of its last item as `after`.
+
+        This is the async form of `Journal.read`, which has the details.
+        """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> AsyncIterator[values.Committed]:
-        """Yield the stored operations, and then each new one as it is appended, until the journal is closed.
+        """Yield the stored events (operations), and then wait for new ones from any process, like `tail -f`.
 
-        See `Journal.follow`. Cancelling a wait for the next operation ends the iteration.
+        Each item is a `Committed`. Pass `after=0` to start at the beginning, or the `position` of the last item that
+        you handled. `stream` selects the events that were appended under that name. The iteration ends when this
+        journal is closed.
+
+        This is the async form of `Journal.follow`, which has the details. Cancelling a wait for the next item ends the
+        iteration.
         """
         stream, after = log_reading.check_range(stream, after)
         check = self._check_if_local(partial(log_reading.check_readable, stream=stream, cursor=after))
         return self._follow(stream, after, check)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[values.LogEntry]:
-        """Yield the journal's raw records, oldest first, for debugging or export. See `Journal.log`."""
+        """Yield every record in the journal as a `LogEntry`, oldest first, for debugging or export.
+
+        `read` yields only the events that you appended. This also yields the journal's own records of effects and jobs,
+        and corrupt records. To continue an earlier call, pass the `position` of its last entry as `after`. `limit` is
+        the maximum number of entries.
+
+        This is the async form of `Journal.log`, which has the details.
+        """
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     async def load(self, stream: str) -> values.Loaded[Any]:
-        """Return a stream's current state, such as a balance, computed from its operations. See `Journal.load`."""
+        """Return the current state of a stream (a named list of events), such as an account's balance.
+
+        The state is computed from the events by the `Reducer` that you passed to `journal.open_async` as `state`. It is
+        in the result's `state` field.
+
+        This is the async form of `Journal.load`, which has the details.
+        """
         return await self._run(snapshots.load(self._handle.hooks, stream))
 
     async def streams(self) -> list[str]:
-        """Return the sorted names of all streams (named lists of operations). See `Journal.streams`."""
+        """Return the names of all streams, sorted.
+
+        A stream is a named list of events, which the first `append` to that name creates. A stream that `reset` has
+        emptied is still listed.
+
+        This is the async form of `Journal.streams`.
+        """
         return await self._read(log_reading.streams)
 
     async def sequence(self, stream: str) -> int:
-        """Return the number of a stream's last operation, counting from 1. See `Journal.sequence`."""
+        """Return the number of the last event in a stream (a named list of events), or 0 if it has none.
+
+        The events of each stream are numbered 1, 2, 3 and so on. Pass the result to `append` as `expected`, so that the
+        append fails if another writer has added an event since.
+
+        This is the async form of `Journal.sequence`.
+        """
         return await self._read(log_reading.sequence, stream)
 
     async def head(self) -> values.Cursor:
-        """Return the number (position) of the journal's newest record. See `Journal.head`."""
+        """Return the number of the journal's newest record, or 0 if the journal is empty.
+
+        The journal numbers everything that it stores from 1. Pass the result as `after` to `read`, `follow` or `wait`
+        to see only what is written from now on.
+
+        This is the async form of `Journal.head`.
+        """
         return await self._read(log_reading.head)
 
     async def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:  # noqa: ASYNC109 - part of the API
-        """Wait until the journal has a record with a number above `after`, and return the newest record's number.
+        """Wait until any process writes something new to the journal, and return the number of the newest record.
 
-        See `Journal.wait`.
+        The journal numbers its records from 1, and the call waits for a number greater than `after`. Take `after` from
+        `head()` or from the previous call.
+
+        `timeout` is in seconds or a `timedelta`. If it passes first, the call returns `after` and does not raise. The
+        journal is polled at least ten times a second.
+
+        This is the async form of `Journal.wait`, which has the details.
         """
         return await self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
@@ -328,9 +416,14 @@ class AsyncJournal(JournalBase):
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
     ) -> values.Accepted[Any] | values.Uncertain:
-        """Run an effect at most once, and return its outcome.
+        """Run an action that must not happen twice, such as charging a card, at most once for `key`.
 
-        See `Journal.effect`. Cancelling the caller cancels neither `run` nor `reconcile`.
+        `run` performs the action. If an earlier attempt crashed or raised, `reconcile` is called instead to ask the
+        provider what happened. The result is `Accepted` if the effect happened, with its return value in the `proof`
+        field. It is `Uncertain` if the journal cannot find out.
+
+        This is the async form of `Journal.effect`, which has the details. If the calling task is cancelled, `run` or
+        `reconcile` still runs to its end.
         """
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
         call = new_call(self._ctx, intent, AT_MOST_ONCE)
@@ -392,9 +485,13 @@ class AsyncJournal(JournalBase):
         returns: Any = None,
         idempotency_window: Duration | None = None,
     ) -> Any:
-        """Run an effect whose provider deduplicates by key, and return its result.
+        """Run an action that is safe to repeat, record its result, and return that result.
 
-        See `Journal.run_effect`. Cancelling the caller does not cancel `run`.
+        Use it if the provider ignores duplicates that have the same idempotency key. For any other action, use
+        `effect`. Once `run` has succeeded, later calls with the same `key` return the recorded result and run nothing.
+
+        This is the async form of `Journal.run_effect`, which has the details. If the calling task is cancelled, `run`
+        still runs to its end.
         """
         intent = Intent(key, run, None, request, returns, idempotency_window=idempotency_window)
         call = new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed)
@@ -410,9 +507,13 @@ class AsyncJournal(JournalBase):
     @overload
     async def step(self, key: Key, body: Callable[[], Any], *, returns: Any) -> Any: ...
     async def step(self, key: Key, body: Callable[[], Any], *, returns: Any = None) -> Any:
-        """Return the recorded result of a computation, or call `body` and record its result.
+        """Call `body` and record its result under `key`, so that later calls return the same result without calling it.
 
-        See `Journal.step`. Cancelling the caller does not cancel `body`.
+        Use it for a value that must stay the same after a restart, such as a random ID. After a crash `body` may run
+        again, so it must not change other systems.
+
+        This is the async form of `Journal.step`, which has the details. If the calling task is cancelled, `body` still
+        runs to its end.
         """
         run = self._run if self._handle.has_step(key) else self._run_detached
         return await run(steps.step(self._ctx, key, body, returns))
@@ -422,25 +523,55 @@ class AsyncJournal(JournalBase):
     @overload
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None: ...
     async def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None:
-        """Return the result that `step` recorded for a key as `Found(result)`, or `None`. See `Journal.step_result`."""
+        """Read the result that `step(key, body)` has recorded, without running or writing anything.
+
+        Return `None` if the step has not finished. Otherwise return a `Found` with the result in its `proof` field, so
+        that you can tell a recorded `None` from a missing result. Pass a type as `returns` to convert the result from
+        plain JSON.
+
+        This is the async form of `Journal.step_result`, which has the details.
+        """
         return await self._run(steps.step_result(self._ctx, key, returns))
 
     async def record(self, key: Key) -> values.EffectRecord | None:
-        """Return an effect's current state, or `None` if it has no record. See `Journal.record`."""
+        """Return the current state of the effect with this key, such as whether it happened and what it returned.
+
+        Nothing is run or written. The result is `None` if the key was never used, or if `clear_effect` has freed it.
+
+        This is the async form of `Journal.record`, which has the details.
+        """
         return await self._read(effect_reading.record, key)
 
     async def history(self, key: Key) -> list[values.EffectEvent]:
-        """Return all events of an effect, in order. See `Journal.history`."""
+        """Return the history of the effect with this key, oldest first: the start of each attempt and how it ended.
+
+        The list is empty if the key was never used.
+
+        This is the async form of `Journal.history`, which has the details.
+        """
         return await self._read(effect_reading.history, key, is_long=True)
 
     async def unfinished(self, *, prefix: Key | None = None) -> list[values.EffectRecord]:
-        """Return the effects that failed or have an intent without an outcome. See `Journal.unfinished`."""
+        """Return the effects that are running, were interrupted or have failed, sorted by key.
+
+        Use it to see what is left to do after a crash. Uncertain effects are not included. With `prefix`, only keys
+        that start with that string or with that tuple's elements are listed.
+
+        This is the async form of `Journal.unfinished`, which has the details.
+        """
         return [record async for record in self._iterate(effect_reading.unfinished_pages(self._store, prefix))]
 
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
     ) -> AsyncIterator[values.EffectRecord]:
-        """Yield effect records, sorted by key. See `Journal.effects`."""
+        """Yield the current state of each recorded effect, sorted by key. Use it with `async for`.
+
+        `phase` selects one state: "intent" (started, with no outcome yet), "accepted" (it happened), "uncertain" or
+        "failed". `prefix` selects the keys that start with it. To continue an earlier call, pass its last key as
+        `after`.
+
+        This is the async form of `Journal.effects`, which has the details.
+        """
         return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 
     async def resolve(
@@ -451,19 +582,35 @@ class AsyncJournal(JournalBase):
         expected_position: int,
         reason: str,
     ) -> None:
-        """Record whether an uncertain or interrupted effect happened. See `Journal.resolve`."""
+        """Record whether an uncertain or interrupted effect happened, after you have checked with the provider.
+
+        Pass `Accepted(result)` if it happened, `NotPerformed(why)` to let it run again, or `Uncertain()` if you cannot
+        find out. First read the effect with `record(key)`, and pass that record's `position` as `expected_position`.
+        The call is then rejected if the effect has changed since.
+
+        This is the async form of `Journal.resolve`, which has the details.
+        """
         await self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
 
     async def clear_effect(self, key: Key, *, reason: str) -> None:
-        """Mark a key as unused, so that the next call runs the effect again. See `Journal.clear_effect`."""
+        """Mark an effect's key as unused, so that the next call runs the effect again, even if it has happened.
+
+        Use it to repeat an effect on purpose. `reason` is your explanation, which is stored in the journal. This also
+        works if `prune_effects` has deleted the effect's record. An unknown key is ignored.
+
+        This is the async form of `Journal.clear_effect`, which has the details.
+        """
         await self._run(resolution.clear_effect(self._ctx, key, reason))
 
     async def prune_effects(
         self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None
     ) -> int:
-        """Delete the records of old successful effects and steps to save space, and return their number.
+        """Delete the records of old successful effects and steps to save space, and return how many were deleted.
 
-        They do not run again. See `Journal.prune_effects`.
+        It deletes those that finished before `settled_before`, in nanoseconds since the Unix epoch. They cannot run
+        again, because their keys are remembered.
+
+        This is the async form of `Journal.prune_effects`, which has the details.
         """
         return await self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
@@ -480,9 +627,19 @@ class AsyncJournal(JournalBase):
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
-        """Run the outstanding effects of the operations after a cursor, and return the cursor for the next call.
+        """Go through the stored events (operations) in order, and run the effects that each one still needs.
 
-        See `Journal.recover`. If the call is cancelled, running effects finish and no more start.
+        Call it at startup and after you append. Your `intents` function lists the effects that an operation should
+        cause. New effects run, interrupted ones are looked up, and finished ones are not repeated.
+
+        The result is a cursor: an integer that marks how far the call got. Pass it to the next call to continue from
+        there. Operations that are appended during the call are left for the next one.
+
+        By default, the call stops at the first effect that fails or is uncertain. It does not raise then, so check the
+        result's `stopped`.
+
+        This is the async form of `Journal.recover`, which has the details. If the call is cancelled, running effects
+        finish and no more start.
         """
         return await self._run_detached(
             recover.recover(
@@ -501,19 +658,41 @@ class AsyncJournal(JournalBase):
         )
 
     async def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
-        """Save a cursor under a name, so that a reader can continue after a restart. See `Journal.save_cursor`."""
+        """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.
+
+        Pass the result of `recover`, or the `position` of the last event that you handled from `read`. Get it back with
+        `cursor(name)`.
+
+        This is the async form of `Journal.save_cursor`, which has the details.
+        """
         await self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     async def cursor(self, name: str) -> values.Cursor:
-        """Return the cursor saved under a name, or 0 if there is none. See `Journal.cursor`."""
+        """Return the bookmark (cursor) that `save_cursor` stored under this name, or 0 if there is none.
+
+        Pass it to `recover`, or to `read` as `after`, to continue where you left off. 0 means the start of the journal.
+
+        This is the async form of `Journal.cursor`.
+        """
         return await self._read(cursors.read_cursor, name)
 
     async def cursors(self) -> list[values.SavedCursor]:
-        """Return all cursors that `save_cursor` has stored, sorted by name. See `Journal.cursors`."""
+        """Return all bookmarks (cursors) that `save_cursor` has stored, sorted by name.
+
+        Each shows how far one reader of the journal has got.
+
+        This is the async form of `Journal.cursors`.
+        """
         return await self._read(cursors.read_cursors)
 
     async def delete_cursor(self, name: str) -> None:
-        """Delete a cursor that `save_cursor` stored, once its reader is gone. See `Journal.delete_cursor`."""
+        """Delete a bookmark (cursor) that `save_cursor` stored. An unknown name is ignored.
+
+        Do this when you remove the code that used it. While a cursor exists, `compact` refuses to delete the events
+        after it.
+
+        This is the async form of `Journal.delete_cursor`.
+        """
         await self._run(cursors.delete_cursor(name))
 
     async def compact(
@@ -525,67 +704,115 @@ class AsyncJournal(JournalBase):
         past_effects: Collection[Key] = (),
         past_state: bool = False,
     ) -> values.Cursor:
-        """Delete a stream's old operations to save space, up to the one whose `position` is `through`.
+        """Delete the oldest events (operations) of a stream (a named list of events) to save space.
 
-        See `Journal.compact`. A cancelled call may still have deleted them. To find out, call `floor`, which returns
-        how far the stream is deleted.
+        Pass the `position` of the last operation to delete as `through`. The result is the position up to which the
+        stream is now deleted. The call refuses to delete an operation that is still needed, unless a `past_*` argument
+        allows it.
+
+        This is the async form of `Journal.compact`, which has the details. A cancelled call may still have deleted the
+        operations. `floor(stream)` shows how far they are deleted.
         """
         return await self._run(
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
     async def floor(self, stream: str | None = None) -> values.Cursor:
-        """Return the earliest cursor from which a stream can still be read, after `compact` has deleted old operations.
+        """Return the point from which a stream (a named list of events) can still be read, or 0 if nothing was deleted.
 
-        See `Journal.floor`.
+        `compact` deletes a stream's oldest events, and a read that would include them raises an error. To read all that
+        are left, pass the result to `read` as `after`.
+
+        This is the async form of `Journal.floor`, which has the details.
         """
         return await self._read(log_reading.floor, stream)
 
     async def reset(self, stream: str) -> int:
-        """Empty a stream, and return its new epoch (generation number). See `Journal.reset`."""
+        """Empty a stream (a named list of events), so that it starts again as if it were new.
+
+        Its events are numbered from 1 again, and each `op_id` can be used again. A reused `op_id` causes new effects,
+        because `Committed.effect_key` returns new keys. The earlier events can no longer be read, but take up space
+        until `compact` deletes them.
+
+        Return the stream's new `epoch`, a counter that starts at 1 and grows with each reset. For an unknown stream,
+        nothing happens and the result is 1.
+
+        This is the async form of `Journal.reset`, which has the details.
+        """
         return await self._run(compaction.reset(self._ctx, stream))
 
     async def epoch(self, stream: str) -> int:
-        """Return a stream's generation number: 1 plus the times that `reset` has emptied it. See `Journal.epoch`."""
+        """Return a counter that shows how often `reset` has emptied a stream (a named list of events).
+
+        It is 1 for a stream that was never reset, 2 after the first reset, and so on.
+
+        This is the async form of `Journal.epoch`.
+        """
         return await self._read(log_reading.epoch, stream)
 
     async def stats(self) -> values.Stats:
-        """Return record counts and sizes. See `Journal.stats`."""
+        """Return the journal's size in bytes, and how many events, effects and other records it holds.
+
+        The records are counted on each call, so it takes longer for a large journal.
+
+        This is the async form of `Journal.stats`.
+        """
         return await self._in_thread(self._sync.stats)
 
     def verify(self, *, deep: bool = False) -> AsyncIterator[values.Finding]:
-        """Check the journal for corruption, and yield a `Finding` for each problem. See `Journal.verify`."""
+        """Check the journal for corruption, and yield a `Finding` for each problem. A healthy journal yields nothing.
+
+        This is the async form of `Journal.verify`, which has the details.
+        """
         return self._iterate([finding] for finding in Journal(self._handle).verify(deep=deep))
 
     async def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
-        """Write a consistent copy of the journal to a directory, and return the number of its last record.
+        """Copy the journal to a missing or empty directory, and return the number of the last record in the copy.
 
-        See `Journal.backup`. Cancelling the caller does not stop the backup.
+        Other threads and processes can keep writing meanwhile, and the copy is still consistent. It appears in
+        `directory` only once it is complete, verified and flushed to disk. To use it, call `journal.restore`.
+
+        This is the async form of `Journal.backup`, which has the details. If the calling task is cancelled, the backup
+        continues.
         """
         return await self._in_thread(partial(self._sync.backup, directory))
 
     async def vacuum(self) -> int:
-        """Reclaim unused space, and return the number of bytes freed.
+        """Shrink the journal's data file after records were deleted, and return the number of bytes freed.
 
-        See `Journal.vacuum`. Cancelling the caller does not stop the rewrite.
+        This is the async form of `Journal.vacuum`, which has the details. If the calling task is cancelled, the work
+        continues.
         """
         return await self._in_thread(self._sync.vacuum)
 
     async def rebuild(self) -> None:
-        """Repair corrupt indexes by recreating them from the records.
+        """Repair a local journal whose indexes are corrupt, by recreating them from its records.
 
-        See `Journal.rebuild`. Cancelling the caller does not stop the rebuild.
+        Use it if `verify` finds a problem in an index. It cannot repair the records themselves, which must be restored
+        from a backup. Bookmarks from `save_cursor` and saved states of a `Reducer` are dropped if they are corrupt.
+
+        This is the async form of `Journal.rebuild`, which has the details. If the calling task is cancelled, the repair
+        continues.
         """
         await self._in_thread(self._sync.rebuild)
 
     async def restored(self) -> values.Restored | None:
-        """Return the details of the restore, or `None` if the journal is not from a backup. See `Journal.restored`."""
+        """Return `None` for an ordinary journal, or a `Restored` if this journal comes from a backup.
+
+        Such a journal runs no new effect until you call `confirm_restored`. The result shows when the copy was made,
+        and whether it has been confirmed.
+
+        This is the async form of `Journal.restored`.
+        """
         return await self._run(resolution.restored())
 
     async def confirm_restored(self) -> None:
-        """Let effects run again after the journal was restored from a backup.
+        """Let new effects run again after the journal was restored from a backup.
 
-        Effects that happened after the backup could be repeated, so read `Journal.confirm_restored` first.
+        A restored journal does not know which effects happened after the backup, and could repeat them. So it runs no
+        new effect until this call. Before you confirm, check what the providers did after the backup.
+
+        This is the async form of `Journal.confirm_restored`, which has the details.
         """
         await self._run(resolution.confirm_restored(self._ctx))
 

@@ -1,4 +1,4 @@
-"""`Journal`, the synchronous API."""
+"""`Journal` and `open`: the blocking API of the event journal, which stores events and records effects."""
 
 from __future__ import annotations
 
@@ -64,45 +64,50 @@ def open(  # noqa: A001 - used as journal.open
     failover: str | None = None,
     connect: Callable[[], Any] | None = None,
 ) -> Journal:
-    """Open a journal, creating it if its directory or PostgreSQL schema is missing or empty.
+    """Open a journal in a local directory or on PostgreSQL, and create it if it does not exist yet.
 
-    A journal stores events, called operations, in named lists, called streams. It also records effects. For durable
-    jobs, use `App`, which opens its own journal.
+    Use it as `with journal.open("orders.journal") as j:`. Only `path` is required. For durable jobs, use `App` instead,
+    which opens its own journal.
 
-    Here and in the methods of `Journal`, a duration is a number of seconds or a `timedelta`.
+    A journal stores events, called operations, in named lists, called streams. It also records effects. Here and in the
+    methods of `Journal`, a duration is a number of seconds or a `timedelta`.
 
     Args:
         path: A directory whose parent exists, a `postgresql://` URL (extra `postgres`), or ":memory:"
             for a new journal that is not durable.
         operation: The type of the operations: a msgspec, pydantic, dataclass or attrs type, or a union of them.
             By default, operations are plain JSON.
-        state: A `Reducer` that computes each stream's state. Without it, `validate` and `authorize` receive `None` as
-            the state.
-        validate: Called with a new operation and the state before it. It raises to reject the operation.
-        authorize: Called with the actor, operation and state. It returns `True` to allow the operation. To reject the
-            operation, it returns `False` or a string with the reason.
-        upcast: Maps the tag of each type that was removed from `operation` to a function that converts the stored JSON
-            of that type to a newer form.
+        state: A `Reducer`, which computes a current state, such as a balance, from each stream's operations. Without
+            it, `validate` and `authorize` receive `None` as the state.
+        validate: Checks each new operation. It is called as `validate(operation, state)` with the stream's state before
+            that operation, and raises an exception to reject it.
+        authorize: Decides whether a user may append an operation. It is called as `authorize(actor, operation, state)`,
+            with the `actor` that was passed to `append`. It returns `True` to allow the operation, and `False` or a
+            string with the reason to reject it.
+        upcast: Keeps old operations readable after you remove their type from `operation`. It maps the tag under which
+            that type was stored to a function that converts the stored JSON to a newer form.
         readonly: Reject all writes.
         create: Create the journal if it does not exist.
-        map_size: The initial size of the memory map, in bytes of address space. It grows automatically.
-            Ignored on Windows.
-        max_size: The maximum size of the memory map, and thus of the stored data, in bytes.
+        map_size: The address space that a local journal reserves for its data file at first, in bytes. It grows
+            automatically. Ignored on Windows.
+        max_size: The size in bytes beyond which a local journal may not grow.
         wait_timeout: How long a call waits for another process or for the server. With 0, it does not wait.
-        clock: Returns the time in nanoseconds since the epoch. On PostgreSQL, the default is the server's clock.
+        clock: Returns the time in nanoseconds since the Unix epoch. On PostgreSQL, the default is the server's clock.
         logger: A structlog or standard logger. The default is the standard logger `journal`.
-        grace: The default `grace` for `Journal.effect` and `Intent`.
-        run_timeout: The default `run_timeout` for `Journal.effect` and `Intent`.
-        inline_reconcile: Call `reconcile` in the same thread or task as `run`. The call then waits for `reconcile` even
-            after `reconcile_timeout`.
+        grace: How long a request can take to reach the provider after its sender has crashed or timed out. This is the
+            default for `Journal.effect` and `Intent`.
+        run_timeout: Your promise that an effect sends its request within this time of starting, or never. This is the
+            default for `Journal.effect` and `Intent`.
+        inline_reconcile: Call `reconcile` lookups in the same thread or task as the effect itself. A slow lookup is
+            then waited for even after its `reconcile_timeout`.
         enc_hook: Converts a value of an unsupported type to a supported one, as in msgspec.
         dec_hook: Reverses `enc_hook`. It is called with the unsupported type and the stored value.
         redact: Removes secrets from an exception's text before it is stored or logged.
         schema: The PostgreSQL schema, which must hold nothing else. The default is the URL's `schema` parameter, or
             "journal".
-        failover: How to treat the promotion of a PostgreSQL standby, which may lack recent commits. With "detect", no
-            new effect runs until you call `confirm_restored`. Use "lossless" if only synchronous standbys are promoted,
-            or "unchecked" if the server does not reveal its timeline. The default is the URL's `failover` parameter, or
+        failover: What to do if a PostgreSQL standby takes over, since it may lack recent commits. With "detect", no new
+            effect runs until you call `confirm_restored`. Use "lossless" if only synchronous standbys are promoted, or
+            "unchecked" if the server does not reveal its timeline. The default is the URL's `failover` parameter, or
             "detect".
         connect: Returns a new `psycopg.Connection`, for example with a fresh token. Set its `connect_timeout`. The URL
             then only provides `schema`, `failover` and the name in messages.
@@ -123,14 +128,17 @@ def open(  # noqa: A001 - used as journal.open
 
 
 class Journal(JournalBase):
-    """An open journal, created by `journal.open`. Threads may share it; a forked child must open its own.
+    """An open journal: a durable store of events, which also records effects so that a crash does not repeat them.
 
-    It stores events, called operations, in named lists, called streams. The operations of all streams and the records
-    of effects form one log. A record's number in that log is its position.
+    Create it with `journal.open`. Store events with `append`, read them with `read`, and run effects with `effect` or
+    `recover`. Threads may share the object, but a forked child must open its own.
+
+    An event is called an operation, and belongs to a named list called a stream. All operations and all records of
+    effects are numbered together, from 1. That number is a record's `position`.
 
     A write is durable when its method returns. Any write can raise `JournalFullError`, `JournalBusyError`,
-    `CommitFailedError` or `JournalReadonlyError`. A write that raises one of these errors has changed nothing. On
-    PostgreSQL, any call can raise `JournalUnavailableError`.
+    `CommitFailedError` or `JournalReadonlyError`, and has then changed nothing. On PostgreSQL, any call can raise
+    `JournalUnavailableError`.
     """
 
     def __enter__(self) -> Self:
@@ -160,28 +168,32 @@ class Journal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> values.Committed | values.AlreadyCommitted:
-        """Store an operation (an event) at the end of a stream, and return it as a `Committed`.
+        """Store an event, called an operation, at the end of a named list of events, called a stream.
 
-        It is safe to repeat the call with the same `op_id`, operation and actor. Nothing is written then, and the
-        result is the first `Committed` with `repeated=True`. If `compact` has deleted the original, the result is
-        `AlreadyCommitted`.
+        For example: `j.append("orders", {"total": 1200}, op_id="order-7")`. The result is a `Committed`, which has the
+        operation with its number and time.
+
+        It is safe to repeat the call with the same arguments, because `op_id` identifies the operation. Nothing is
+        written then, and the result is the first `Committed` with `repeated=True`. If `compact` has deleted the
+        original to save space, the result is an `AlreadyCommitted`.
 
         Args:
             stream: The stream's name, 1 to 255 bytes of UTF-8.
-            operation: A value of the journal's `operation` type, at most 16 MiB as JSON.
-            op_id: The operation's identity in the stream, 1 to 4,096 bytes of UTF-8.
+            operation: The event, at most 16 MiB as JSON. It must be plain JSON, or have the type that you passed to
+                `journal.open` as `operation`.
+            op_id: An ID of your choice that is unique in the stream, 1 to 4,096 bytes of UTF-8.
             actor: The user or service that appends it, at most 4,096 bytes of UTF-8.
-            expected: Append only if the stream's last operation has this sequence number. Pass 0 to require an empty
-                stream.
-            replica: The name of the client, such as a device, that created the operation, 1 to 255 bytes of UTF-8. The
-                first commit with this name binds it to `actor` in this stream. The binding is permanent, and survives
-                `compact` and `reset`.
+            expected: Append only if the stream's last operation has this number, from `sequence`. Use it to detect
+                another writer. Pass 0 to require an empty stream.
+            replica: The name of the device or other client that created the operation, 1 to 255 bytes of UTF-8. Once an
+                actor has used the name in this stream, no other actor can, even after `compact` or `reset`.
 
         Raises:
-            InvalidOperationError: The operation cannot be stored, or `validate` or the reducer raised.
-            OperationRefusedError: `authorize` rejected it, or `replica` is bound to another actor.
-            IdentityConflictError: The `op_id` was committed with a different operation or actor.
-            SequenceConflictError: The stream's sequence is not `expected`.
+            InvalidOperationError: The operation cannot be stored, or the journal's `validate` or `Reducer` raised.
+            OperationRefusedError: The journal's `authorize` rejected the operation, or another actor has used
+                `replica`.
+            IdentityConflictError: The `op_id` was already used with a different operation or actor.
+            SequenceConflictError: The number of the stream's last operation is not `expected`.
         """
         (result,) = self._run(
             append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
@@ -197,21 +209,29 @@ class Journal(JournalBase):
         expected: int | None = None,
         replica: str | None = None,
     ) -> list[values.Committed | values.AlreadyCommitted]:
-        """Commit `(op_id, operation)` pairs atomically, and return a result for each. The rules of `append` apply."""
+        """Store several events (operations) at the end of a stream (a named list of events). All or none are stored.
+
+        Pass pairs of an ID and an operation, as in `j.append_all("orders", [("o-1", first), ("o-2", second)])`. The
+        returned list has one result for each pair, in the same order.
+
+        As with `append`, repeating the call is safe. The other arguments, the results and the errors are those of
+        `append`.
+        """
         return self._run(
             append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
         )
 
     def enqueue(self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "") -> None:
-        """Append an operation only if your own database transaction commits. PostgreSQL only.
+        """Store an event (an operation) only if your own database transaction commits. PostgreSQL only.
 
-        The operation is written in that transaction to a table called the outbox. Later, `drain` or a worker moves it
-        into the journal. Only then is it checked by `validate`, `authorize` and the reducer, and for a reused `op_id`.
+        Use it instead of `append` to change your tables and record the event together. The operation is written in your
+        transaction to a waiting table, the outbox. Later, `drain` or a worker moves it into the journal. The checks of
+        `append`, such as that for a reused `op_id`, happen only then.
 
         `connection` is a psycopg connection, a SQLAlchemy `Connection` or `Session`, or a Django connection. It must be
         connected to the journal's database. The other arguments are those of `append`.
 
-        This method takes no journal lock and works with `readonly=True`.
+        This method takes no journal lock, and works even if the journal was opened with `readonly=True`.
 
         Raises:
             TypeError: The journal is not on PostgreSQL, or `connection` has another type.
@@ -223,120 +243,147 @@ class Journal(JournalBase):
         self._handle.enqueue(connection, [entry])
 
     def drain(self) -> int:
-        """Append the operations that `enqueue` stored in your own transactions, and return how many were new.
+        """Move the events that are waiting in the outbox into the journal, and return how many were new.
 
-        Until then they wait in a table called the outbox. You rarely need this call, because `recover`, `wait` and
-        workers make it for you.
+        The outbox is a PostgreSQL table. `enqueue` and `submit(..., connection=...)` write events (operations) to it as
+        part of your own transaction. You rarely need this call, because `recover`, `wait` and workers make it for you.
 
-        Each operation is checked as in `append`, with the `validate`, `authorize` and reducer of this `Journal` object.
-        A rejected one stays in the table, and `outbox` lists it with the reason.
+        Each operation gets the same checks as in `append`, with the options of this `Journal` object. A rejected
+        operation stays in the table, and `outbox()` lists it with the reason.
         """
         self._handle.check_writable()
         return self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     def outbox(self) -> list[values.OutboxEntry]:
-        """List the operations from `enqueue` or `submit(..., connection=...)` that are not in the journal yet.
+        """List the events (operations) that your own transactions have stored, but that are not in the journal yet.
 
-        Each is either waiting or was rejected, as its `reason` shows. They are sorted by ID.
+        `enqueue` and `submit(..., connection=...)` write them to a PostgreSQL table called the outbox, and a worker or
+        `drain` moves them into the journal. An entry's `reason` is `None` while it waits for that, or the error if the
+        journal rejected it. The list is sorted by `id`.
         """
         return self._read(outbox.list_entries)
 
     def retry_refused(self, entry_id: int) -> bool:
-        """Give a rejected operation from `enqueue` another try, after you have fixed the cause.
+        """Try again to store an event that the journal rejected, after you have fixed the cause.
 
-        `enqueue` stores an operation in your own transaction, and the journal checks it only later. `outbox` lists
-        those that failed the check, with the `id` to pass here. Return `False` if no rejected operation has this ID.
+        This applies to events from `enqueue` or `submit(..., connection=...)`. Those wait in a table called the outbox,
+        and stay there if they fail the journal's checks. `outbox()` lists them, each with the `id` to pass as
+        `entry_id`.
+
+        Return `True` if the entry is waiting to be stored again, or `False` if no rejected entry has this ID.
         """
         return self._run(outbox.resolve_refused(entry_id, retry=True))
 
     def discard_refused(self, entry_id: int) -> bool:
-        """Delete an enqueued operation that the journal rejected, if you do not want to retry it.
+        """Delete an event that the journal rejected, if you do not want to retry it.
 
-        `enqueue` stores an operation in your own transaction, and the journal checks it only later. `outbox` lists
-        those that failed the check, with the `id` to pass here. Return `False` if no rejected operation has this ID.
+        This applies to events from `enqueue` or `submit(..., connection=...)`. Those wait in a table called the outbox,
+        and stay there if they fail the journal's checks. `outbox()` lists them, each with the `id` to pass as
+        `entry_id`.
+
+        Return `True` if the entry was deleted, or `False` if no rejected entry has this ID.
         """
         return self._run(outbox.resolve_refused(entry_id, retry=False))
 
     def read(
         self, stream: str | None = None, *, after: int = 0, limit: int | None = None
     ) -> Iterator[values.Committed]:
-        """Yield the stored operations of one stream or of all, oldest first, up to `limit`.
+        """Yield the events (operations) that were stored with `append`, oldest first.
 
-        To continue an earlier read, pass the `position` of its last operation as `after`. Operations are read a page at
-        a time, so some that are appended meanwhile may be included.
+        Each item is a `Committed`, with the event in its `operation` field. Operations that are appended during the
+        iteration may be included.
+
+        Args:
+            stream: The name under which they were appended. By default, all streams are read.
+            after: To continue an earlier read, pass the `position` of the last item that it yielded.
+            limit: The maximum number of operations.
 
         Raises:
-            InvalidCursorError: `after` is outside the log. This is raised at once, before iteration starts.
+            InvalidCursorError: `after` is negative or beyond the last record. This is raised before iteration starts.
             CompactedCursorError: `compact` has deleted an operation that the read would include.
-            InvalidOperationError: The next operation does not decode as the `operation` type.
+            InvalidOperationError: The next operation does not fit the type that you passed to `journal.open`.
             CorruptRecordError: The next operation is corrupt.
         """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> Iterator[values.Committed]:
-        """Yield the stored operations like `read`, and then each new one as any process appends it.
+        """Yield the stored events (operations), and then wait for new ones from any process, like `tail -f`.
 
-        `after` is the `position` of the last operation that you handled, or 0 for all. The iteration ends when this
-        journal is closed. New operations are found by polling, as in `wait`. The errors are those of `read`; after one,
-        call `follow` again.
+        Each item is a `Committed`. Pass `after=0` to start at the beginning, or the `position` of the last item that
+        you handled. `stream` selects the events that were appended under that name. The iteration ends when this
+        journal is closed.
+
+        New operations are found by polling. The errors are those of `read`. An error ends the iteration, so call
+        `follow` again to continue.
         """
         stream, after = log_reading.check_range(stream, after)
         self._read(log_reading.check_readable, stream, after)
         return self._follow(stream, after)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[values.LogEntry]:
-        """Yield the journal's raw records, oldest first, for debugging or export.
+        """Yield every record in the journal as a `LogEntry`, oldest first, for debugging or export.
 
-        Unlike `read`, this includes the records of effects and jobs, and corrupt records. Values are plain JSON. It
-        starts after the record whose `position` is `after`, and yields at most `limit`.
+        `read` yields only the events that you appended. This also yields the journal's own records of effects and jobs,
+        and corrupt records. To continue an earlier call, pass the `position` of its last entry as `after`. `limit` is
+        the maximum number of entries.
 
         Raises:
-            InvalidCursorError: `after` is outside the log.
+            InvalidCursorError: `after` is negative or beyond the last record.
         """
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     def load(self, stream: str) -> values.Loaded[Any]:
-        """Return a stream's current state, such as a balance, computed from its operations.
+        """Return the current state of a stream (a named list of events), such as an account's balance.
 
-        The `Reducer` that you passed to `journal.open` as `state` computes it. The result is a copy. An empty stream
-        has the state that the reducer's `initial()` returns.
+        The state is computed from the events by the `Reducer` that you passed to `journal.open` as `state`. It is in
+        the result's `state` field, as in `j.load("account-7").state`, and is a copy. For an empty stream, it is the
+        value of the reducer's `initial()`.
 
         Raises:
             TypeError: The journal was opened without `state`.
-            InvalidOperationError: An operation cannot be decoded or applied.
-            CorruptRecordError: A record is corrupt, or the stream is compacted and has no snapshot for this reducer.
+            InvalidOperationError: An event cannot be decoded, or the reducer raised.
+            CorruptRecordError: A record is corrupt. Also raised if `compact` has deleted old events and no saved state
+                fits this reducer.
         """
         return self._run(snapshots.load(self._handle.hooks, stream))
 
     def streams(self) -> list[str]:
-        """Return the sorted names of all streams (named lists of operations), including those emptied by `reset`."""
+        """Return the names of all streams, sorted.
+
+        A stream is a named list of events, which the first `append` to that name creates. A stream that `reset` has
+        emptied is still listed.
+        """
         return self._read(log_reading.streams)
 
     def sequence(self, stream: str) -> int:
-        """Return the number of a stream's last operation, counting from 1, or 0 if the stream is unknown or empty.
+        """Return the number of the last event in a stream (a named list of events), or 0 if it has none.
 
-        Pass it to `append` as `expected` to detect another writer.
+        The events of each stream are numbered 1, 2, 3 and so on. Pass the result to `append` as `expected`, so that the
+        append fails if another writer has added an event since.
         """
         return self._read(log_reading.sequence, stream)
 
     def head(self) -> values.Cursor:
-        """Return the number (position) of the journal's newest record, or 0 if it is empty.
+        """Return the number of the journal's newest record, or 0 if the journal is empty.
 
-        Pass it as `after` to `read`, `follow` or `wait` to see only what is written from now on.
+        The journal numbers everything that it stores from 1. Pass the result as `after` to `read`, `follow` or `wait`
+        to see only what is written from now on.
         """
         return self._read(log_reading.head)
 
     def wait(self, after: int, timeout: Duration | None = None) -> values.Cursor:
-        """Block until any process writes a new record, and return the number (position) of the newest one.
+        """Wait until any process writes something new to the journal, and return the number of the newest record.
 
-        A record is new if its number is greater than `after`, which usually comes from `head` or from the previous
-        call. If `timeout` passes first, the newest number is returned anyway. The journal is polled at least ten times
-        a second.
+        The journal numbers its records from 1, and the call waits for a number greater than `after`. Take `after` from
+        `head()` or from the previous call.
+
+        `timeout` is in seconds or a `timedelta`. If it passes first, the call returns `after` and does not raise. The
+        journal is polled at least ten times a second.
 
         Raises:
-            InvalidCursorError: `after` is outside the log.
+            InvalidCursorError: `after` is negative or beyond the last record.
         """
         return self._run(log_reading.wait(self._ctx, self._handle.hooks, after, timeout))
 
@@ -391,35 +438,40 @@ class Journal(JournalBase):
         grace: Duration | None = None,
         run_timeout: Duration | None = None,
     ) -> values.Accepted[Any] | values.Uncertain:
-        """Call `run` at most once for `key`, and return `Accepted(result)` or `Uncertain()`.
+        """Run an action that must not happen twice, such as charging a card, at most once for `key`.
 
-        The journal records an intent before it calls `run`. If the effect already has one of these outcomes, the call
-        returns it. If an earlier attempt was interrupted, `reconcile` is called instead of `run`. Concurrent calls for
-        one key share one run.
+        For example: `j.effect(("charge", "order-7"), run=charge, reconcile=find_charge)`. The result is `Accepted` if
+        the effect happened, with the return value of `run` in its `proof` field. It is `Uncertain` if the journal
+        cannot find out whether the effect happened. Later calls with the key return the same result and run nothing.
+
+        If an earlier attempt crashed or raised, the call asks `reconcile` what happened instead of calling `run` again.
+        Concurrent calls for one key share one attempt. Durations are seconds or `timedelta`.
 
         Args:
             key: The effect's identity in the whole journal: a string, or a tuple of strings and integers.
-            run: Performs the effect and returns a proof, such as the provider's ID, of at most 65,536 bytes as JSON. It
-                raises `NotPerformed` if the effect certainly did not happen.
-            reconcile: Looks the effect up at its provider. It returns the proof, returns `None` to make the effect
-                uncertain, or raises `NotPerformed` to run it again. A boolean, zero or empty proof must be wrapped in
-                `Found`. Without `reconcile`, an interrupted effect becomes uncertain.
+            run: Performs the effect and returns its result, such as the provider's ID, of at most 65,536 bytes as JSON.
+                It raises `NotPerformed` if the effect certainly did not happen.
+            reconcile: Asks the provider whether an interrupted attempt happened. It receives a `Signal`. It returns the
+                effect's result, raises `NotPerformed` to run the effect again, or returns `None` if it cannot tell.
+                Return a boolean, zero or empty result as `Found(result)`. Without `reconcile`, an interrupted effect
+                becomes uncertain.
             request: A value that describes the call, such as its arguments. A later call with the same key and a
                 different `request` is rejected.
-            returns: The type of the proof. By default it is plain JSON.
-            reconcile_timeout: The time after which the answer of `reconcile` is ignored.
-            grace: The time after the end of an attempt during which its request may still arrive. During that time, a
-                proof from `reconcile` is recorded, but `None` or `NotPerformed` leaves the effect unresolved.
-            run_timeout: Declares that `run` sends its request within this time after the intent, or never. The
-                journal does not interrupt `run`.
+            returns: The type of the effect's result. By default, the result must be plain JSON.
+            reconcile_timeout: How long `reconcile` may take. A later answer is ignored.
+            grace: How long a request can take to reach the provider after its attempt has ended. A `reconcile` that
+                finds nothing is trusted only after this time. Until then, the call raises `EffectUnresolvedError`.
+            run_timeout: Your promise that `run` sends its request within this time of the attempt's start, or never.
+                The journal does not interrupt `run`.
 
         Raises:
-            EffectUnresolvedError: There is no outcome yet. The error's `reason` gives the cause.
+            EffectUnresolvedError: It is not known yet whether the effect happened, for example because `run` raised.
+                The error's `reason` gives the cause.
             EffectFailedError: `run` raised `NotPerformed`. The next call runs it again.
             EffectInFlightError: Another process was still running the effect after `wait_timeout`, or the effect called
                 itself.
             EffectConflictError: The key was first used with a different `request`, or with `run_effect`.
-            EffectPrunedError: The effect was accepted, but its result has been pruned.
+            EffectPrunedError: The effect has already happened, but its stored result has been deleted.
             CorruptRecordError: The effect's record is corrupt.
         """
         self._check_caller()
@@ -472,21 +524,26 @@ class Journal(JournalBase):
         returns: Any = None,
         idempotency_window: Duration | None = None,
     ) -> Any:
-        """Run an effect that is safe to repeat, because its provider deduplicates by key, and return its result.
+        """Run an action that is safe to repeat, record its result, and return that result.
 
-        Once it has succeeded, later calls return the recorded result. An interrupted or failed effect runs again. An
-        exception from `run` is recorded as `failed` and propagates; the effect may still have happened. The errors of
-        `effect` can also occur.
+        Use it if the provider ignores duplicates that have the same idempotency key. For any other action, use
+        `effect`. Once `run` has succeeded, later calls with the same `key` return the recorded result and run nothing.
+
+        If `run` raises, the exception propagates and the effect is recorded as failed, although it may have happened.
+        After that or a crash, the next call runs it again. The errors of `effect` can also occur.
 
         Args:
-            key: As for `effect`. Send `current_attempt().idempotency_key` to the provider.
-            run: Performs the effect and returns a result of at most 16 MiB as JSON.
+            key: The effect's identity in the whole journal: a string, or a tuple of strings and integers.
+            run: Performs the effect and returns a result of at most 16 MiB as JSON. It should send
+                `current_attempt().idempotency_key` to the provider.
             retry_failed: Whether a failed effect runs again. Pass a boolean, or a function that takes the
                 `EffectRecord` and returns a boolean.
-            request: As for `effect`.
-            returns: As for `effect`.
-            idempotency_window: How long after the first attempt the provider remembers the key. After that, an
-                effect that may have happened becomes uncertain instead of running again.
+            request: A value that describes the call, such as its arguments. A later call with the same key and a
+                different `request` is rejected.
+            returns: The type of the result. By default, the result must be plain JSON.
+            idempotency_window: How long the provider remembers an idempotency key, in seconds or as a `timedelta`. This
+                long after the first attempt, an effect that may have happened becomes uncertain instead of running
+                again.
 
         Raises:
             EffectFailedError: The effect failed before, and `retry_failed` is false.
@@ -505,14 +562,18 @@ class Journal(JournalBase):
     @overload
     def step(self, key: Key, body: Callable[[], Any], *, returns: Any) -> Any: ...
     def step(self, key: Key, body: Callable[[], Any], *, returns: Any = None) -> Any:
-        """Return the recorded result of a computation, or call `body` and record its result.
+        """Call `body` and record its result under `key`, so that later calls return the same result without calling it.
+
+        Use it for a value that must stay the same after a restart, such as a random ID:
+        `j.step("ticket", lambda: uuid.uuid4().hex)`. The result must be plain JSON, or have the type that you pass as
+        `returns`.
 
         If `body` raises or the process crashes, nothing is recorded and the next call runs `body` again. `body` must
-        therefore not change other systems. Steps and effects have separate keys.
+        therefore not change other systems. A step and an effect with the same key are unrelated.
 
         Raises:
             TypeError: The result cannot be stored, or the recorded result does not fit `returns`.
-            EffectPrunedError: The result was pruned.
+            EffectPrunedError: The step has already run, but its stored result has been deleted.
         """
         return self._run(steps.step(self._ctx, key, body, returns))
 
@@ -521,36 +582,46 @@ class Journal(JournalBase):
     @overload
     def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None: ...
     def step_result(self, key: Key, *, returns: Any = None) -> values.Found[Any] | None:
-        """Return the result that `step` recorded for a key, without running or writing anything.
+        """Read the result that `step(key, body)` has recorded, without running or writing anything.
 
-        The result is wrapped as `Found(result)`, and is in its `proof` field. If the step has not run or is still
-        running, the call returns `None`.
+        Return `None` if the step has not finished. Otherwise return a `Found` with the result in its `proof` field, so
+        that you can tell a recorded `None` from a missing result. Pass a type as `returns` to convert the result from
+        plain JSON.
 
         Raises:
             TypeError: The recorded result does not fit `returns`.
-            EffectPrunedError: The result was pruned or erased.
+            EffectPrunedError: The step has already run, but its stored result has been deleted.
         """
         return self._run(steps.step_result(self._ctx, key, returns))
 
     def record(self, key: Key) -> values.EffectRecord | None:
-        """Return an effect's current state, or `None` if the key is unused or `clear_effect` has cleared it.
+        """Return the current state of the effect with this key, such as whether it happened and what it returned.
 
-        Raises `EffectPrunedError` if retention or `prune_effects` has deleted the record.
+        Nothing is run or written. The result is `None` if the key was never used, or if `clear_effect` has freed it.
+
+        Raises:
+            EffectPrunedError: The record was deleted by `prune_effects` or by the app's `retention`.
         """
         return self._read(effect_reading.record, key)
 
     def history(self, key: Key) -> list[values.EffectEvent]:
-        """Return all events of an effect, such as each attempt and its outcome, oldest first.
+        """Return the history of the effect with this key, oldest first: the start of each attempt and how it ended.
 
-        Raises `EffectPrunedError` if retention or `prune_effects` has deleted them.
+        The list is empty if the key was never used.
+
+        Raises:
+            EffectPrunedError: The history was deleted by `prune_effects` or by the app's `retention`.
         """
         return self._read(effect_reading.history, key)
 
     def unfinished(self, *, prefix: Key | None = None) -> list[values.EffectRecord]:
-        """Return the effects that failed or have an intent without an outcome, sorted by key.
+        """Return the effects that are running, were interrupted or have failed, sorted by key.
 
-        The cost is proportional to the number of these effects. An effect with a corrupt record is listed with its key,
-        phase and position, and the reason "corrupt".
+        Use it to see what is left to do after a crash. Uncertain effects are not included. With `prefix`, only keys
+        that start with that string or with that tuple's elements are listed.
+
+        The cost grows with the number of unfinished effects, and not with the size of the journal. An effect whose
+        record is corrupt is listed with the `reason` "corrupt".
 
         Raises:
             CorruptRecordError: The key of a corrupt effect cannot be read.
@@ -560,12 +631,19 @@ class Journal(JournalBase):
     def effects(
         self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
     ) -> Iterator[values.EffectRecord]:
-        """Yield effect records sorted by key: strings first, then tuples.
+        """Yield the current state of each recorded effect, sorted by key. String keys come before tuple keys.
 
-        If `prefix` is a tuple, it selects the tuple keys that start with the same elements.
+        For example, `j.effects(phase="uncertain")` yields the effects that may or may not have happened.
+
+        Args:
+            phase: Only effects in this state: "intent" (started, with no outcome yet), "accepted" (it happened),
+                "uncertain" or "failed".
+            prefix: Only keys that start with this string, or with this tuple's elements.
+            after: Only keys after this one. Use it to continue an earlier call.
+            limit: The maximum number of effects.
 
         Raises:
-            ValueError: `phase` is not "intent", "accepted", "uncertain" or "failed".
+            ValueError: `phase` is unknown.
             CorruptRecordError: A corrupt record was skipped. This is raised after all others were yielded.
         """
         return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
@@ -580,27 +658,31 @@ class Journal(JournalBase):
     ) -> None:
         """Record whether an uncertain or interrupted effect happened, after you have checked with the provider.
 
+        First read the effect with `record(key)`, and pass that record's `position` as `expected_position`. This makes
+        sure that the effect has not changed while you were checking.
+
         If the effect is still running, the call that runs it returns the outcome that you record.
 
         Args:
             key: The effect's key.
-            outcome: `Accepted(proof)` if the effect happened, `NotPerformed(why)` to allow another run, or
-                `Uncertain()` to let recovery continue although the outcome is unknown.
-            expected_position: The `EffectRecord.position` that the operator saw. The decision is rejected if the record
-                has changed since.
-            reason: Stored in the effect's history.
+            outcome: `Accepted(result)` if the effect happened. `NotPerformed(why)` if it did not, which lets it run
+                again. `Uncertain()` if you cannot find out, which lets `recover` continue past it.
+            expected_position: The `position` of the `EffectRecord` that you read. It acts as a version number.
+            reason: Your explanation, which is stored in the effect's history.
 
         Raises:
-            EffectConflictError: The effect is unknown or accepted, or its record has changed.
+            EffectConflictError: The effect is unknown, is already recorded as having happened, or has changed since you
+                read it.
             EffectInFlightError: The outcome is `NotPerformed`, and a live process is running the effect.
-            EffectPrunedError: The effect was accepted, but its result has been pruned.
+            EffectPrunedError: The effect has already happened, but its stored result has been deleted.
         """
         self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
 
     def clear_effect(self, key: Key, *, reason: str) -> None:
         """Mark an effect's key as unused, so that the next call runs the effect again, even if it has happened.
 
-        This also works after `prune_effects` has deleted the effect's record. An unknown key is ignored.
+        Use it to repeat an effect on purpose. `reason` is your explanation, which is stored in the journal. This also
+        works if `prune_effects` has deleted the effect's record. An unknown key is ignored.
 
         Raises:
             EffectInFlightError: The effect is running.
@@ -608,14 +690,14 @@ class Journal(JournalBase):
         self._run(resolution.clear_effect(self._ctx, key, reason))
 
     def prune_effects(self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None) -> int:
-        """Delete the records of old successful effects and steps to save space, and return their number.
+        """Delete the records of old successful effects and steps to save space, and return how many were deleted.
 
-        Their keys are remembered, so a later call with one raises `EffectPrunedError` and runs nothing. This takes
-        several commits; if it is interrupted, call it again.
+        They cannot run again, because their keys are remembered: a later call with such a key raises
+        `EffectPrunedError`. The deletion takes several commits. If it is interrupted, call this method again.
 
         Args:
-            settled_before: Only results recorded before this time are removed. In nanoseconds since the Unix epoch.
-            keep: Called with each effect's record. It returns true to keep the effect.
+            settled_before: Delete only those that finished before this time, in nanoseconds since the Unix epoch.
+            keep: A function that receives each `EffectRecord` that would be deleted, and returns true to keep it.
         """
         return self._run(pruning.prune_effects(self._ctx, settled_before, keep))
 
@@ -632,38 +714,41 @@ class Journal(JournalBase):
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
     ) -> Settled:
-        """Run the outstanding effects of the operations after a cursor, and return the cursor for the next call.
+        """Go through the stored events (operations) in order, and run the effects that each one still needs.
 
-        For each operation, `intents` lists the effects that it should cause. New effects run, interrupted ones are
-        looked up, and finished ones are not repeated. An effect is called settled once it has happened or is uncertain.
+        Call it at startup and after you append. Your `intents` function lists the effects that an operation should
+        cause. New effects run, interrupted ones are looked up, and finished ones are not repeated.
 
-        Recovery stops before the first operation that it cannot complete under the `on_*` policies below. An effect's
-        failure is reported in the result's `stopped` and is not raised. Operations that are appended meanwhile are left
-        for the next call.
+        The result is a cursor: an integer that marks how far the call got. Pass it to the next call to continue from
+        there. Operations that are appended during the call are left for the next one.
+
+        By default, the call stops at the first effect that fails or is uncertain. It does not raise then, so check the
+        result's `stopped`.
 
         Args:
             from_cursor: The result of the previous call, or 0 to start at the beginning.
-            intents: Returns an operation's effects, in order. It is called for up to 256 operations ahead, so it must
-                depend only on the operation. A generator is resumed after each effect has settled, so it may use earlier
-                results, at the cost of one more commit per effect.
-            stream: Recover only this stream.
-            on_unresolved: The policy for each effect that is not settled, including a new effect. "retry" runs or
-                reconciles the effect. "skip" stops recovery. "pass" continues with the next operation, and leaves this
-                effect and its operation's later effects undone. A function of `(intent, record)` can choose per effect.
-            on_uncertain: The policy for an uncertain effect: "stop", "accept" to continue, or a function of
-                `(intent, record)` that returns either.
-            on_orphaned: The policy for an unfinished effect that `intents` no longer returns: "stop" or "ignore".
+            intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It is
+                called up to 256 operations ahead, so it must depend only on the operation. To use the result of an
+                earlier effect, write it as a generator, which costs one more commit per effect.
+            stream: Handle only the operations that were appended under this name.
+            on_unresolved: What to do with each effect that is new, interrupted or failed. "retry" runs it or looks it
+                up. "skip" stops the call. "pass" continues with the next operation, and leaves this effect and its
+                operation's later effects undone. A function of `(intent, record)` can choose for each effect.
+            on_uncertain: What to do with an uncertain effect: "stop", or "accept" to continue. A function of
+                `(intent, record)` can choose for each effect.
+            on_orphaned: What to do with an unfinished effect that `intents` no longer returns, for example because its
+                key was renamed: "stop" or "ignore".
             concurrency: The number of operations that may run at once, each in a thread. The effects of one operation
                 stay in order. If recovery stops at an operation, earlier operations finish and later ones start no more
                 effects.
             limit: The maximum number of operations.
-            progress: Called with the current cursor and the log's last position, at most ten times a second and once at
-                the end.
+            progress: Called with the current cursor and the number of the journal's last record, at most ten times a
+                second and once at the end.
 
         Raises:
-            InvalidCursorError: `from_cursor` is outside the log.
-            CompactedCursorError: An operation after it was compacted.
-            Exception: Raised by `intents` or a policy. Recovery has completed the earlier operations.
+            InvalidCursorError: `from_cursor` is negative or beyond the last record.
+            CompactedCursorError: `compact` has deleted an operation after `from_cursor`.
+            Exception: Raised by `intents` or by an `on_*` function. The earlier operations have been completed.
         """
         return self._run(
             recover.recover(
@@ -682,30 +767,39 @@ class Journal(JournalBase):
         )
 
     def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
-        """Save a cursor under a name, so that a reader can continue from there after a restart.
+        """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.
 
-        The cursor is the `position` of the last operation that the reader has handled, or the result of `recover`.
-        `compact` then refuses to delete the later operations. That protects only `stream` if it is given, and otherwise
-        all streams.
+        Pass the result of `recover`, or the `position` of the last event that you handled from `read`. Get it back with
+        `cursor(name)`.
+
+        A saved cursor also protects unread events: `compact` refuses to delete those after it. That applies to all
+        streams, or only to `stream` if you pass it.
 
         Raises:
-            InvalidCursorError: The cursor is outside the log.
-            CompactedCursorError: An operation after it was compacted.
+            InvalidCursorError: `cursor` is negative or beyond the last record.
+            CompactedCursorError: `compact` has already deleted an event after `cursor`.
         """
         self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
 
     def cursor(self, name: str) -> values.Cursor:
-        """Return the cursor that `save_cursor` stored under this name, or 0 (the beginning) if there is none."""
+        """Return the bookmark (cursor) that `save_cursor` stored under this name, or 0 if there is none.
+
+        Pass it to `recover`, or to `read` as `after`, to continue where you left off. 0 means the start of the journal.
+        """
         return self._read(cursors.read_cursor, name)
 
     def cursors(self) -> list[values.SavedCursor]:
-        """Return all cursors that `save_cursor` has stored, sorted by name."""
+        """Return all bookmarks (cursors) that `save_cursor` has stored, sorted by name.
+
+        Each shows how far one reader of the journal has got.
+        """
         return self._read(cursors.read_cursors)
 
     def delete_cursor(self, name: str) -> None:
-        """Delete a cursor that `save_cursor` stored. An unknown name is ignored.
+        """Delete a bookmark (cursor) that `save_cursor` stored. An unknown name is ignored.
 
-        Do this when its reader is gone, because the cursor keeps `compact` from deleting the operations after it.
+        Do this when you remove the code that used it. While a cursor exists, `compact` refuses to delete the events
+        after it.
         """
         self._run(cursors.delete_cursor(name))
 
@@ -718,42 +812,50 @@ class Journal(JournalBase):
         past_effects: Collection[Key] = (),
         past_state: bool = False,
     ) -> values.Cursor:
-        """Delete a stream's old operations to save space, and return the `position` up to which they are now deleted.
+        """Delete the oldest events (operations) of a stream (a named list of events) to save space.
 
-        Each `op_id` is remembered, so appending the same operation again returns `AlreadyCommitted`. One commit makes
-        the operations unreadable, and further commits free their space for reuse. If that is interrupted, the next
-        `compact` completes it.
+        Pass the `position` of the last operation to delete as `through`. The result is the position up to which the
+        stream is now deleted. The call refuses to delete an operation that is still needed, unless a `past_*` argument
+        allows it.
+
+        The IDs are remembered, so appending a deleted operation again still stores nothing. The operations disappear in
+        one commit, and their space is freed in further ones. If that is interrupted, the next `compact` completes it.
 
         Args:
             stream: The stream's name.
             through: The `position` of the last operation to delete. If that is already deleted, nothing happens.
-            past_cursors: Compact even if the saved cursors with these names have not reached the operations.
-            past_effects: Compact even if the effects with these keys still need their operations, because they are
+            past_cursors: Names from `save_cursor`. Delete operations even if these readers have not reached them.
+            past_effects: Keys of effects. Delete operations even if they caused these effects, and the effects are
                 unfinished, uncertain or were left undone by `recover(on_unresolved="pass")`.
-            past_state: Compact even if another reducer could then no longer compute the stream's state. This does not
-                apply to the reducer with which this `Journal` was opened.
+            past_state: Delete operations even if another `Reducer` needs them to compute the stream's state. This does
+                not apply to the reducer with which this `Journal` was opened.
 
         Raises:
-            InvalidCompactionError: The stream is unknown, `through` is outside the log, or a cursor, an effect or a reducer
-                still needs one of the operations.
+            InvalidCompactionError: The stream is unknown, `through` is negative or beyond the last record, or a saved
+                cursor, an effect or a reducer still needs one of the operations.
         """
         return self._run(
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)
         )
 
     def floor(self, stream: str | None = None) -> values.Cursor:
-        """Return the earliest cursor from which a stream can still be read, after `compact` has deleted old operations.
+        """Return the point from which a stream (a named list of events) can still be read, or 0 if nothing was deleted.
 
-        Pass it to `read` as `after`. It is 0 if nothing was deleted. Without `stream`, it is the highest such cursor
-        among all streams.
+        `compact` deletes a stream's oldest events, and a read that would include them raises an error. To read all that
+        are left, write `j.read("orders", after=j.floor("orders"))`. Without `stream`, the result is the latest such
+        point of all streams.
         """
         return self._read(log_reading.floor, stream)
 
     def reset(self, stream: str) -> int:
-        """Empty a stream, and return its new epoch (generation number). An unknown stream stays in epoch 1.
+        """Empty a stream (a named list of events), so that it starts again as if it were new.
 
-        Sequence numbers restart, each `op_id` can be used again, and `effect_key` returns new keys. Earlier operations
-        can no longer be read, but stay in the log until `compact` drops them.
+        Its events are numbered from 1 again, and each `op_id` can be used again. A reused `op_id` causes new effects,
+        because `Committed.effect_key` returns new keys. The earlier events can no longer be read, but take up space
+        until `compact` deletes them.
+
+        Return the stream's new `epoch`, a counter that starts at 1 and grows with each reset. For an unknown stream,
+        nothing happens and the result is 1.
 
         Raises:
             InvalidCompactionError: The stream has an unfinished job.
@@ -761,24 +863,30 @@ class Journal(JournalBase):
         return self._run(compaction.reset(self._ctx, stream))
 
     def epoch(self, stream: str) -> int:
-        """Return a stream's generation number, which starts at 1 and increases by 1 each time `reset` empties it."""
+        """Return a counter that shows how often `reset` has emptied a stream (a named list of events).
+
+        It is 1 for a stream that was never reset, 2 after the first reset, and so on.
+        """
         return self._read(log_reading.epoch, stream)
 
     def stats(self) -> values.Stats:
-        """Return the journal's size and its counts of operations, effects and other records. This scans indexes."""
+        """Return the journal's size in bytes, and how many events, effects and other records it holds.
+
+        The records are counted on each call, so it takes longer for a large journal.
+        """
         self._check_caller()
         return self._handle.stats()
 
     def verify(self, *, deep: bool = False) -> Iterator[values.Finding]:
-        """Check the journal for corruption, and yield a `Finding` for each problem.
+        """Check the journal for corruption, and yield a `Finding` for each problem. A healthy journal yields nothing.
 
         Args:
-            deep: Also compare each saved snapshot of a stream's state with the state computed from the stream's
-                operations, unless the stream is compacted.
+            deep: Also check the states that the journal has saved for its `Reducer`, by computing them again from the
+                stored events. A stream whose old events `compact` has deleted is skipped.
 
         Raises:
             ChildProcessError: No Python interpreter can be started to check a large or corrupt file.
-            JournalBusyError: The data file was being replaced for 30 seconds.
+            JournalBusyError: Another process kept replacing the data file for 30 seconds.
         """
         self._check_caller()
         self._handle.check()
@@ -795,8 +903,8 @@ class Journal(JournalBase):
     def backup(self, directory: str | os.PathLike[str]) -> values.Cursor:
         """Copy the journal to a missing or empty directory, and return the number of the last record in the copy.
 
-        The copy is consistent, and writers are not blocked. It is verified and flushed before it is renamed to its
-        destination.
+        Other threads and processes can keep writing meanwhile, and the copy is still consistent. It appears in
+        `directory` only once it is complete, verified and flushed to disk. To use it, call `journal.restore`.
 
         Raises:
             FileExistsError: The directory is not empty.
@@ -810,10 +918,10 @@ class Journal(JournalBase):
         return self._handle.backup(directory)
 
     def vacuum(self) -> int:
-        """Rewrite the data file to reclaim unused space. Return the number of bytes freed.
+        """Shrink the journal's data file after records were deleted, and return the number of bytes freed.
 
-        Commits wait meanwhile. After an error, the file is unchanged. On PostgreSQL, this deletes old bookkeeping rows
-        and runs a plain `VACUUM` instead.
+        The file is rewritten, and writes wait meanwhile. After an error, the file is unchanged. On PostgreSQL, this
+        deletes old bookkeeping rows and runs a plain `VACUUM` instead.
 
         Raises:
             JournalBusyError: Another process has the journal open.
@@ -824,26 +932,36 @@ class Journal(JournalBase):
         return self._handle.rewrite(self._store.vacuum)
 
     def rebuild(self) -> None:
-        """Repair corrupt indexes by recreating them from the records. Corrupt saved cursors and states are dropped.
+        """Repair a local journal whose indexes are corrupt, by recreating them from its records.
 
-        Like `vacuum`, this replaces the data file, and it raises the same errors. A corrupt log must be restored from a
-        backup. On PostgreSQL, this raises `TypeError`.
+        Use it if `verify` finds a problem in an index. It cannot repair the records themselves, which must be restored
+        from a backup. Bookmarks from `save_cursor` and saved states of a `Reducer` are dropped if they are corrupt.
+
+        Raises:
+            JournalBusyError: Another process has the journal open.
+            JournalFullError: There is no space for the new data file.
+            CorruptRecordError: A record is corrupt.
+            TypeError: The journal is on PostgreSQL.
         """
         self._check_caller()
         self._handle.rewrite(self._store.rebuild)
 
     def restored(self) -> values.Restored | None:
-        """Return the details of the restore if this journal is a backup or was restored from one, or else `None`."""
+        """Return `None` for an ordinary journal, or a `Restored` if this journal comes from a backup.
+
+        Such a journal runs no new effect until you call `confirm_restored`. The result shows when the copy was made,
+        and whether it has been confirmed.
+        """
         return self._run(resolution.restored())
 
     def confirm_restored(self) -> None:
-        """Let effects run again after the journal was restored from a backup.
+        """Let new effects run again after the journal was restored from a backup.
 
-        A restored journal does not know the effects that happened after the backup, and could repeat them. Check the
-        providers' records before you confirm.
+        A restored journal does not know which effects happened after the backup, and could repeat them. So it runs no
+        new effect until this call. Before you confirm, check what the providers did after the backup.
 
-        Until you confirm, a call for an effect with no record only looks it up with `reconcile`. If that finds nothing,
-        the call raises `EffectUnresolvedError` with the reason "restored", and nothing is run or recorded.
+        Until then, calling an effect that has no record only runs its `reconcile` lookup. If that finds nothing, the
+        call raises `EffectUnresolvedError` with the reason "restored", and records nothing.
         """
         self._run(resolution.confirm_restored(self._ctx))
 

@@ -19,10 +19,10 @@ else:
 
 
 class Cursor(int):
-    """An integer that marks how far a reader has got in the journal.
+    """An integer that serves as a bookmark in the journal.
 
-    The journal numbers its records from 1, and such a number is called a position. A cursor is the position of the last
-    record that was handled, or 0 at the start.
+    The journal numbers its records from 1. A cursor is the number of the last record that you have handled, or 0 at the
+    start. To continue from there, pass it to `Journal.recover`, or to `Journal.read` as `after`.
     """
 
     __slots__ = ()
@@ -57,15 +57,19 @@ def _without_structs(value: Any) -> Any:
 
 
 class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, array_like=True):
-    """A stored operation (an event), as `Journal.append` and `Journal.read` return it.
+    """A stored event (an operation) with its ID, numbers and time, as `Journal.append` and `Journal.read` return it.
 
     Attributes:
-        sequence: The operation's number in its stream, starting at 1.
-        position: The operation's number among all records of the journal, starting at 1.
-        at: The time of the commit, in nanoseconds since the Unix epoch.
-        operation: The payload, decoded from its stored form.
-        repeated: True if this operation had already been appended. The other fields then describe the original commit.
-        epoch: Starts at 1 and increases with each `reset` of the stream.
+        stream: The name of the list of events to which it was appended.
+        sequence: Its number in that stream, counting from 1.
+        position: Its number among all records of the journal. Pass it to `read` as `after` to continue from here.
+        op_id: The ID with which it was appended.
+        actor: The user or service that appended it, or an empty string.
+        at: When it was stored, in nanoseconds since the Unix epoch.
+        operation: The event itself.
+        repeated: True if `append` stored nothing because this operation already existed. The other fields then describe
+            the original.
+        epoch: 1, plus the number of times that `Journal.reset` had emptied the stream before.
     """
 
     stream: str
@@ -79,11 +83,14 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
     epoch: int = 1
 
     def effect_key(self, action: str, *subject: str | int | UUID) -> tuple[str | int, ...]:
-        """Return a key for an effect that this operation causes, such as `committed.effect_key("receipt")`.
+        """Return a key that identifies an effect of this operation, such as `committed.effect_key("receipt")`.
 
-        Add `subject` to tell several effects of one action apart. The key is
-        `(stream, epoch, op_id, action, *subject)`. `Journal.reset` increases the epoch, so an `op_id` that is reused
-        after a reset gets new effects.
+        The same operation and arguments always give the same key, so the journal recognizes the effect after a restart.
+        If one action happens several times, add values that tell them apart, as in
+        `committed.effect_key("mail", address)`.
+
+        The key is the tuple `(stream, epoch, op_id, action, *subject)`, whose first three parts are fields of this
+        object.
 
         Raises:
             TypeError: A part is not a `str`, an `int` or a `UUID`.
@@ -105,10 +112,10 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
 
 
 class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
-    """The result of `Journal.append` for a repeated `op_id` whose original operation has since been deleted.
+    """The result of `Journal.append` if the event was already stored earlier, and has since been deleted to save space.
 
-    Nothing was written. It is like `Committed`, but has no `operation`, because `Journal.compact` or the app's
-    `retention` has deleted that to save space.
+    Nothing was written, and you can treat the call as a success. The fields describe the original event, as in
+    `Committed`. Its content and time are missing, because `Journal.compact` or the app's `retention` deleted them.
     """
 
     stream: str
@@ -120,20 +127,30 @@ class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_default
 
     @property
     def repeated(self) -> bool:
-        """Always true, because only a repeated append has this result."""
+        """Always `True`: the event had been stored before, so this `append` wrote nothing."""
         return True
 
     def effect_key(self, action: str, *subject: str | int | UUID) -> tuple[str | int, ...]:
-        """Return the key that `Committed.effect_key` returned for the original operation."""
+        """Return a key that identifies an effect of this operation, such as `result.effect_key("receipt")`.
+
+        It is the same key that `Committed.effect_key` returned when the operation was first stored, so the effect is
+        not repeated. `subject` tells several effects of one action apart.
+        """
         return Committed.effect_key(self, action, *subject)  # type: ignore[arg-type]  # has the fields that it reads
 
 
 class Envelope(msgspec.Struct, Generic[Operation], frozen=True):
-    """An operation together with its ID, actor and time, for a `Reducer` that needs those to compute the state.
+    """An event (an operation) together with its number, ID, author and time.
 
-    The reducer's `apply` receives it if you pass `envelope=True`. The fields are those of `Committed`, and are the same
-    each time the state is computed. There is no `position`, because that is assigned only after `apply` has accepted
-    the operation.
+    A `Reducer` is the code that computes a state, such as a balance, from stored events. Its `apply` function normally
+    receives only the event. With `Reducer(..., envelope=True)`, it receives this object instead.
+
+    Attributes:
+        operation: The event itself.
+        sequence: Its number in its stream (its named list of events), counting from 1.
+        op_id: The ID with which it was appended.
+        actor: The user or service that appended it, or an empty string.
+        at: When it was stored, in nanoseconds since the Unix epoch.
     """
 
     operation: Operation
@@ -144,10 +161,14 @@ class Envelope(msgspec.Struct, Generic[Operation], frozen=True):
 
 
 class Loaded(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """The result of `Journal.load`: the state that was computed from a stream's operations.
+    """The result of `Journal.load`: the current state of a stream (a named list of events), such as a balance.
 
-    `sequence` is the number of the last operation in the stream, and `cursor` is its number in the whole journal. Both
-    are 0 for an empty stream.
+    Attributes:
+        state: The state, computed from the stream's events.
+        cursor: The number of the stream's last event among all records of the journal, or 0 if the stream is empty.
+            Pass it to `read` as `after` to get only later events.
+        sequence: The number of that event within the stream, or 0. Pass it to `append` as `expected` to append only if
+            the state is still current.
     """
 
     state: T
@@ -156,9 +177,13 @@ class Loaded(msgspec.Struct, _Response, Generic[T], frozen=True):
 
 
 class SavedCursor(msgspec.Struct, _Response, frozen=True):
-    """A bookmark that records how far a reader has got, saved with `Journal.save_cursor`.
+    """A named bookmark in the journal, as `Journal.save_cursor` stored it and `Journal.cursors` lists it.
 
-    `stream` is `None` if it applies to all streams, and `at` is the time it was saved.
+    Attributes:
+        name: The name under which it was saved.
+        cursor: The number of the last record that its reader has handled.
+        stream: The stream (named list of events) that the reader follows, or `None` for all streams.
+        at: When it was saved, in nanoseconds since the Unix epoch.
     """
 
     name: str
@@ -168,11 +193,14 @@ class SavedCursor(msgspec.Struct, _Response, frozen=True):
 
 
 class Accepted(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """The outcome of an effect that happened.
+    """Says that an effect happened, and holds its result.
+
+    `Journal.effect` returns it. You can also pass `Accepted(result)` to `resolve`, to record that an uncertain effect
+    did happen.
 
     Attributes:
         proof: The effect's result, such as the provider's message ID.
-        via: Where the result came from: the effect itself (`run`), a lookup (`reconcile`) or an operator (`resolve`).
+        via: Where the result came from: "run" (the effect itself), "reconcile" (a lookup) or "resolve" (an operator).
     """
 
     proof: T
@@ -180,9 +208,13 @@ class Accepted(msgspec.Struct, _Response, Generic[T], frozen=True):
 
 
 class Uncertain(msgspec.Struct, _Response, frozen=True):
-    """The outcome of an effect that may or may not have happened. Only an operator can let it run again.
+    """Says that an effect may or may not have happened. The journal does not repeat such an effect.
 
-    Testing its truth value raises `TypeError`, so that `if outcome:` cannot mistake it for success.
+    `Journal.effect` returns it if an attempt was interrupted and no lookup could tell what happened. Check with the
+    provider, and record the answer with `resolve`.
+
+    To test for success, write `isinstance(outcome, Accepted)`. `if outcome:` raises `TypeError` for this class, so that
+    it cannot be mistaken for success.
     """
 
     def __bool__(self) -> NoReturn:
@@ -192,30 +224,34 @@ class Uncertain(msgspec.Struct, _Response, frozen=True):
 
 
 class Found(msgspec.Struct, _Response, Generic[T], frozen=True):
-    """Wraps a result, so that an empty one cannot be mistaken for "not found".
+    """Wraps a result, so that a value such as `None` or 0 cannot be mistaken for "not found".
 
-    If a `reconcile` lookup finds an effect whose result is `None`, a boolean, zero or empty, it must return
-    `Found(result)`. `Journal.step_result` wraps every result. The value is in `proof`.
+    Return `Found(result)` from a `reconcile` lookup if the effect happened and its result is `None`, a boolean, zero or
+    empty. `Journal.step_result` also returns its results in this wrapper.
+
+    Attributes:
+        proof: The wrapped result.
     """
 
     proof: T
 
 
 class EffectRecord(msgspec.Struct, _Response, frozen=True):
-    """The current state of an effect.
+    """The current state of one effect, as `Journal.record` returns it. Times are in nanoseconds since the Unix epoch.
 
     Attributes:
-        guarantee: `at_most_once` or `idempotent`.
-        phase: `intent` (started, with no outcome yet), `accepted` (it happened), `uncertain` or `failed`. See
-            `Journal.unfinished` for corrupt records.
-        attempts: The number of attempts. Each attempt starts by recording an intent.
-        first_at: The time of the first intent, in nanoseconds since the Unix epoch.
+        key: The effect's key.
+        guarantee: `at_most_once`, or `idempotent` if the effect is safe to repeat.
+        phase: `intent` (started, with no outcome yet), `accepted` (it happened), `uncertain` or `failed`.
+        attempts: How often the effect was started.
+        first_at: When the first attempt started.
+        last_at: When this record last changed.
         proof: The effect's result as plain JSON, if it happened.
-        via: The source of the outcome: `run`, `reconcile` or `resolve`.
-        reason: Why the effect failed, why an attempt ended without an outcome, or why an operator resolved it.
+        via: Where the outcome came from: `run` (the effect itself), `reconcile` (a lookup) or `resolve` (an operator).
+        reason: Why the effect failed, why an attempt ended without an outcome, or the operator's explanation.
         error: The exception that ended the last attempt, as `Type: text`.
-        owner: The ID of the open journal object that started the last attempt.
-        position: A number that grows with each change of the effect. Pass it to `resolve` as `expected_position`.
+        owner: Identifies the process that started the last attempt. Each opening of the journal gets its own ID.
+        position: A version number that grows with each change. Pass it to `resolve` as `expected_position`.
     """
 
     key: StoredKey
@@ -233,11 +269,28 @@ class EffectRecord(msgspec.Struct, _Response, frozen=True):
 
 
 class EffectEvent(msgspec.Struct, _Response, frozen=True):
-    """An event in an effect's history.
+    """One entry in an effect's history, such as the start or the end of an attempt. `Journal.history` lists them.
 
-    `phase` is `intent`, `accepted`, `uncertain`, `failed`, `released` (the attempt ended without an outcome),
-    `cleared` (by `Journal.clear_effect`) or `late` (on PostgreSQL, an outcome that arrived after another was recorded).
-    `at` is in nanoseconds since the Unix epoch. See `EffectRecord` for the other fields.
+    Attributes:
+        position: The entry's number among all records of the journal.
+        at: When it was recorded, in nanoseconds since the Unix epoch.
+        key: The effect's key.
+        phase: What happened:
+
+            - `intent`: an attempt started.
+            - `accepted`: the effect happened.
+            - `failed`: the attempt failed.
+            - `released`: the attempt ended, and its outcome was not known yet.
+            - `uncertain`: the journal could not find out whether the effect happened.
+            - `cleared`: `Journal.clear_effect` marked the key as unused.
+            - `late`: an outcome arrived after another one had been recorded. This occurs only on PostgreSQL.
+        attempt: The number of the attempt, counting from 1.
+        guarantee: `at_most_once`, or `idempotent` if the effect is safe to repeat.
+        via: Where an outcome came from: `run` (the effect itself), `reconcile` (a lookup) or `resolve` (an operator).
+        proof: The effect's result as plain JSON, if it happened.
+        reason: The cause of a failure or interruption, or the operator's explanation.
+        error: The exception that ended the attempt, as `Type: text`.
+        owner: Identifies the process that started the attempt.
     """
 
     position: int
@@ -254,15 +307,23 @@ class EffectEvent(msgspec.Struct, _Response, frozen=True):
 
 
 class LogEntry(msgspec.Struct, _Response, frozen=True):
-    """One raw record of the journal, such as an operation or a change of an effect, as `Journal.log` yields it.
+    """One raw record of the journal, as `Journal.log` yields it for debugging or export.
 
     Attributes:
-        kind: `operation`, `durability/effect`, `durability/step`, `compaction`, `reset`, `replica`, `pruned` or
-            `corrupt`. `App` adds `durability/job`, `durability/park`, `durability/call` and `durability/event`, and
-            retention adds `tombstones`.
-        at: The time of the commit, in nanoseconds since the Unix epoch.
-        fields: The record's other fields, named as in `Committed` and `EffectEvent`. The values are plain JSON, except
-            for tuple keys. A compacted operation has no `operation` field. An erased record has an `erased` field.
+        position: The record's number in the journal, counting from 1.
+        kind: What the record describes:
+
+            - `operation`: an event that was appended, or a value that was submitted to a handler.
+            - `durability/effect`, `durability/step`: a change of an effect, or the result of a step.
+            - `durability/job`, `durability/park`: a change of a job.
+            - `durability/call`, `durability/event`: a call of an effect, step or wait, or a value delivered to a job.
+            - `compaction`, `reset`, `pruned`, `tombstones`: a note that old records were deleted or hidden.
+            - `replica`: the first use of a `replica` name in `Journal.append`.
+            - `corrupt`: a record that cannot be read.
+        at: When it was stored, in nanoseconds since the Unix epoch.
+        fields: The record's content by field name. Values are plain JSON, except that a key can be a tuple. An
+            operation whose content `Journal.compact` deleted has no `operation` field. A record that `Admin.erase`
+            changed has an `erased` field.
     """
 
     position: int
@@ -272,25 +333,36 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
 
 
 class JobInfo(msgspec.Struct, _Response, frozen=True):
-    """The state of a job. Times are in nanoseconds since the Unix epoch.
+    """The state of a job at one moment, as `Job.info` returns it. Times are in nanoseconds since the Unix epoch.
 
-    A FastAPI route can return it, like the other result types. For other frameworks, `vars(info)` returns a dict.
+    A FastAPI route can return it directly. For other frameworks, `vars(info)` returns a dict.
 
     Attributes:
-        status: `pending`, `running`, `waiting`, `parked`, `completed` or `cancelled`.
-        reason: If parked: `uncertain`, `retries-exhausted`, `failed`, `conflict`, `invalid-operation`, `code-changed`
-            or `diverged`. If waiting: `sleep`, `event`, `job`, `delay`, `limit`, `paused`, `retry`, `grace`, `in-flight`,
-            `restored` or `storage-error`. If pending: `limit` while the handler's limit for its `by` value is full.
-            If cancelled: the argument of `cancel`. After erasure: `erased`.
+        handler: The handler's name.
+        id: The ID with which the job was submitted.
+        status: `pending` (not started or about to continue), `running`, `waiting`, `parked`, `completed` or
+            `cancelled`.
+        reason: Why the job has this status, or `None`. It is `erased` after `Admin.erase`.
+
+            - Parked: `uncertain` (an effect may have happened), `retries-exhausted`, `failed`, `conflict` (as when a
+              key is reused with other arguments), `invalid-operation` (the submitted value does not fit),
+              `code-changed`, or `diverged` (a replay took another path).
+            - Waiting: `sleep`, `event` (a message), `job` (another job), `delay`, `limit`, `paused`, `retry`, `grace`
+              (a request may still reach the provider), `in-flight` (the effect is running elsewhere), `restored` (a
+              restore is not confirmed yet) or `storage-error`.
+            - Pending: `limit` if the handler's `Limit.by` limit is full for this job.
+            - Cancelled: the text that was passed to `cancel`.
         error: The exception that stopped the handler's last run, as `Type: text`.
         result: The return value of a completed job. It is plain JSON if the handler's type is unknown or has changed.
-        due_at: When a waiting job resumes, if that depends on the time.
+        due_at: When a waiting job resumes, if it waits for a time.
         key: The key of the effect on which the job is waiting or parked.
-        wait: The name of the sleep, event or limit that the job is waiting for. For a job, it is `<handler>/<id>`.
-        failures: The attempts counted against the handler's `retry`.
+        wait: The name of the sleep, message or limit that the job waits for. For another job, it is `<handler>/<id>`.
+        failures: How many of the attempts that the handler's `retry` allows have failed.
+        stream: The name under which the submitted value is stored. By default, it is the handler's name.
+        epoch: 1, unless `Journal.reset` has emptied that stream before.
         operation_position: The number of the journal record that holds the submitted value.
-        position: A number that grows with each change of the job, starting at 0. `Admin` takes it as
-            `expected_position`.
+        position: A version number that grows with each change of the job, from 0. Pass it to an `Admin` method as
+            `expected_position` to act only if the job is unchanged.
         labels: The result of the handler's `labels` function.
         parent: The handler and the ID of the job that submitted this one, or `None`.
         worker: `<host>:<process ID>` while the job is running, and otherwise `None`.
@@ -318,11 +390,14 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
 
 
 class Recovered(msgspec.Struct, _Response, frozen=True):
-    """The result of `App.recover`: how many jobs the call completed, left waiting or parked.
+    """The result of `App.recover`, which runs all jobs that are due: counts of how those jobs ended.
 
     Attributes:
-        cursor: How far the journal is free of unfinished jobs. Every job whose `JobInfo.operation_position` is at most
-            this number has finished.
+        completed: The number of jobs that the call ran to their end.
+        waiting: The number that it left waiting, for example in a sleep or for a retry.
+        parked: The number that it parked.
+        cursor: A record number up to which all submitted jobs have finished. To see whether that covers a job, compare
+            it with `JobInfo.operation_position`.
     """
 
     cursor: Cursor
@@ -332,13 +407,13 @@ class Recovered(msgspec.Struct, _Response, frozen=True):
 
 
 class Restored(msgspec.Struct, _Response, frozen=True):
-    """Describes a journal that is a backup or was restored from one.
+    """The result of `Journal.restored` for a journal that comes from a backup: which copy it is, and how old.
 
     Attributes:
-        incarnation: The ID of this copy, as 32 hexadecimal digits.
+        incarnation: An ID that tells this copy from other copies of the journal, as 32 hexadecimal digits.
         head: The number of the last record in the backup. Later records of the original journal are missing.
         at: When the copy was made, in nanoseconds since the Unix epoch.
-        confirmed_at: When `confirm_restored` was called, or `None`.
+        confirmed_at: When `confirm_restored` was called, in the same unit. While it is `None`, no new effect runs.
     """
 
     incarnation: str
@@ -348,16 +423,23 @@ class Restored(msgspec.Struct, _Response, frozen=True):
 
 
 class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_omit_defaults=True):
-    """A problem found by `verify`, `App.check` or `App.audit`.
+    """One problem that a check has found.
+
+    Three checks yield it. `verify` finds corrupt data, and `App.check` finds jobs that could not continue with new
+    code. `App.audit` finds effects on which the journal and the provider disagree. A field that does not apply is
+    `None` or empty.
 
     Attributes:
+        problem: A description for people to read.
         table: The part of the journal that has the problem, such as `log`, `jobs`, `handlers` or `effects`.
-        position: The position of the record, or `None` if the problem does not concern a single one.
-        kind: For a job, the reason with which it would be parked, `raised`, or `stranded` if the code no longer
-            has the wait that it is in. For an effect: `missing`, `duplicated`, `unknown` or `found`.
-        handler: The handler that has the problem, or whose job with the ID `id` has it.
-        key: The key of the effect, unless it is `unknown`.
-        proofs: What the effect's audit function yielded for it.
+        position: The number of the affected record, if there is a single one.
+        kind: The type of problem. For a job, it is the reason with which the job would be parked, `raised` if its
+            handler would raise, or `stranded` if the code no longer has the wait that it is in. For an effect, it is
+            `missing`, `duplicated`, `unknown` or `found`, which `App.audit` explains.
+        handler: The name of the affected handler.
+        id: The ID of the affected job.
+        key: The key of the affected effect, if the journal knows it.
+        proofs: The provider's records of that effect, as your `Effect.audit` function listed them.
     """
 
     table: str
@@ -371,13 +453,19 @@ class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_o
 
 
 class OutboxEntry(msgspec.Struct, _Response, frozen=True):
-    """An operation that your own database transaction stored, and that the journal has not taken in yet.
+    """An event or job that your own database transaction has stored, but that is not in the journal yet.
 
-    `Journal.enqueue` and `submit(..., connection=...)` put it in a table called the outbox. `Journal.outbox` lists it.
+    `Journal.enqueue` and `submit(..., connection=...)` write to a PostgreSQL table called the outbox. A worker then
+    moves each entry into the journal, or rejects it. `Journal.outbox` lists the entries that are waiting or were
+    rejected.
 
     Attributes:
-        at: When it was enqueued, in nanoseconds since the Unix epoch.
-        operation: Plain JSON, or `None` if it is nested too deeply to decode.
+        id: Identifies the entry. Pass it to `Journal.retry_refused` or `Journal.discard_refused`.
+        stream: The name under which it will be stored. For a job, that is the handler's name by default.
+        op_id: The ID of the event or job.
+        actor: The user or service that stored it, or an empty string.
+        at: When it was written to the outbox, in nanoseconds since the Unix epoch.
+        operation: The event or submitted value as plain JSON, or `None` if it is nested too deeply to decode.
         reason: The error with which the journal rejected it, as `Type: text`, or `None` if it is waiting.
     """
 
@@ -391,17 +479,28 @@ class OutboxEntry(msgspec.Struct, _Response, frozen=True):
 
 
 class Stats(msgspec.Struct, _Response, frozen=True):
-    """The number of records in a journal, its size, and statistics of its commits.
+    """The result of `Journal.stats`: how many records of each kind a journal holds, and its size.
 
     Attributes:
-        operations: All operations in the log, including those that were compacted or precede a `reset`. An
-            operation that retention has deleted still counts while its ID is kept to detect repeats.
+        journal_id: The journal's ID.
+        format_version: The version of the storage format.
+        head: The number of the newest record.
+        operations: The events that were appended or submitted. A deleted one counts for as long as its ID is
+            remembered.
+        streams: The named lists of events.
         effects: The effects that have a record.
-        commits: The commits made through this journal object since it was opened.
-        entries: The writes in those commits. `entries / commits` is the mean batch size.
-        pruned: The effects removed by `prune_effects` or by retention, whose keys cannot run again.
-        outbox_waiting: The enqueued operations that wait to be appended.
-        outbox_refused: The enqueued operations that could not be appended.
+        unfinished: The effects that are running, were interrupted or have failed.
+        uncertain: The effects that may or may not have happened.
+        steps: The recorded results of steps.
+        cursors: The bookmarks that `Journal.save_cursor` has stored.
+        map_bytes: The address space that is reserved for the data file. It is 0 on PostgreSQL.
+        used_bytes: The part of `file_bytes` that is in use.
+        file_bytes: The size of the data file, or of the tables on PostgreSQL.
+        commits: The commits that this journal object has made since it was opened.
+        entries: The writes in those commits. Concurrent writes can share a commit.
+        pruned: The effects whose records were deleted to save space, but whose keys are remembered.
+        outbox_waiting: The events from `Journal.enqueue` or `connection=` that wait to be moved into the journal.
+        outbox_refused: The events from those sources that the journal rejected.
     """
 
     journal_id: str

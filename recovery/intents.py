@@ -15,13 +15,24 @@ Key = str | UUID | tuple[str | int | UUID, ...]
 
 
 class Intent(msgspec.Struct, frozen=True):
-    """Describes one effect for `Journal.recover` to run. Its `intents` function returns these for each operation.
+    """Describes one effect that `Journal.recover` should run for a stored event, such as sending its receipt.
 
-    With `reconcile`, the effect runs at most once, like `Journal.effect`. Without it, an interrupted effect is
-    repeated, like `Journal.run_effect`. With `idempotency_window`, it is repeated during that time, and `reconcile` is
-    used afterwards.
+    The `intents` function that you pass to `recover` returns a list of these. **Without `reconcile`, an effect that a
+    crash interrupted runs again.** With it, the effect is looked up instead. Durations are seconds or `timedelta`.
 
-    The fields are the parameters of those methods. Durations are seconds or `timedelta`.
+    Attributes:
+        key: The effect's identity, usually from `Committed.effect_key`.
+        run: Performs the effect and returns its result.
+        reconcile: Asks the provider whether an interrupted attempt happened. It receives a `Signal`. It returns the
+            effect's result, raises `NotPerformed` to run the effect again, or returns `None` if it cannot tell.
+        request: A value that describes the call. Reusing the key with a different `request` is an error.
+        returns: The type of the result. By default, the result must be plain JSON.
+        reconcile_timeout: How long `reconcile` may take.
+        grace: How long a request can take to reach the provider after its attempt has ended. A `reconcile` that finds
+            nothing is trusted only after this time.
+        run_timeout: Your promise that `run` sends its request within this time of starting, or never.
+        idempotency_window: How long the provider ignores duplicates of the request. During this time, an interrupted
+            effect simply runs again. Afterwards, it is looked up with `reconcile`.
     """
 
     key: Key
@@ -36,11 +47,24 @@ class Intent(msgspec.Struct, frozen=True):
 
 
 class Stop(msgspec.Struct, frozen=True):
-    """Where and why `Journal.recover` stopped early. It is the `stopped` attribute of the result.
+    """Describes the effect at which `Journal.recover` stopped early, and why. It is the result's `stopped` attribute.
 
     Attributes:
-        reason: "skipped", "failed", "unresolved", "uncertain", "in_flight", "conflict", "corrupt" or "orphaned".
-        error: The exception that a direct call for the effect would have raised, if any.
+        position: The number of the journal record that holds the event (operation) whose effect this is.
+        stream: The name under which that operation was appended.
+        op_id: The ID of that operation.
+        key: The effect's key.
+        reason: One of these strings:
+
+            - `failed`: the effect failed.
+            - `unresolved`: it is not known yet whether the effect happened.
+            - `uncertain`: only an operator can find out whether it happened.
+            - `in_flight`: it is still running elsewhere.
+            - `conflict`: its key was already used for a different call.
+            - `corrupt`: its record is corrupt.
+            - `orphaned`: it is unfinished, but your `intents` function no longer returns it.
+            - `skipped`: the `on_unresolved` option answered "skip".
+        error: The exception that calling the effect yourself would have raised, or `None`.
     """
 
     position: int
@@ -52,18 +76,18 @@ class Stop(msgspec.Struct, frozen=True):
 
 
 class Settled(int):
-    """The result of `Journal.recover`: the cursor to pass to the next call, with counts of the effects.
+    """The result of `Journal.recover`: an integer that marks how far the call got, with counts of what it did.
 
-    The effects of all operations up to this cursor are done. If the call completed no operation, the value is the
-    cursor that it started from.
+    Pass it to the next `recover` call as the cursor, to continue from there. If the call completed no operation, it
+    equals the cursor that the call started from.
 
     Attributes:
-        stopped: The reason why recovery ended early, or `None`.
-        ran: The number of effects that were run, including after `NotPerformed`.
-        reused: The number that were already accepted.
-        reconciled: The number that `reconcile` found.
-        uncertain: The number that were or became uncertain.
-        passed: The number for which `on_unresolved` answered "pass".
+        stopped: `None` if the call reached the end. Otherwise, a `Stop` with the effect that stopped it and the reason.
+        ran: The number of effects that the call ran.
+        reused: The number that had already happened, and so were not run again.
+        reconciled: The number that were interrupted earlier, and that a `reconcile` lookup found at the provider.
+        uncertain: The number that may or may not have happened.
+        passed: The number that were left undone because the `on_unresolved` option answered "pass".
     """
 
     stopped: Stop | None

@@ -12,16 +12,19 @@ Duration = float | timedelta
 
 @dataclass(frozen=True)
 class Retry:
-    """How often and how soon failed work is tried again. Durations are seconds or `timedelta`.
+    """How often and how soon failed work is tried again. Pass it as `retry=` to a handler, effect or step.
+
+    By default, there are 10 attempts, with delays of up to 1, 2, 4, 8 seconds and so on. Durations are seconds or
+    `timedelta`.
 
     Attributes:
-        attempts: The maximum number of runs, including the first and any interrupted ones. Failed lookups are counted
-            separately, and have the same limit.
+        attempts: The maximum number of runs, including the first and any interrupted ones. Failed `reconcile` lookups
+            are counted separately, and have the same limit.
         initial: The delay after the first failure.
         factor: Multiplies the delay after each further failure. At least 1.
         maximum: The longest delay.
-        jitter: Whether each delay is shortened at random by up to half ("equal jitter" in Marc Brooker's
-            *Exponential Backoff and Jitter*).
+        jitter: Whether each delay is shortened at random by up to half, so that jobs do not all retry at once. This is
+            "equal jitter" in Marc Brooker's *Exponential Backoff and Jitter*.
 
     Raises:
         TypeError: A value has the wrong type.
@@ -45,11 +48,14 @@ class Retry:
         to_seconds(self.maximum, "maximum")
 
     def allows(self, used: int) -> bool:
-        """Return whether another attempt may follow `used` attempts."""
+        """Return whether another attempt is allowed after `used` attempts have been made."""
         return used < self.attempts
 
     def delay(self, failures: int, random: float = 0) -> float:
-        """Return the seconds to wait after a number of failures. `random`, from 0 to 1, sets the jitter."""
+        """Return the seconds to wait before the next attempt, after `failures` attempts have failed.
+
+        `random` is a number from 0 to 1. If `jitter` is on, 0 gives the full delay and 1 gives half of it.
+        """
         initial, maximum = to_seconds(self.initial, "initial"), to_seconds(self.maximum, "maximum")
         try:
             seconds = min(initial * math.pow(self.factor, max(failures - 1, 0)), maximum)

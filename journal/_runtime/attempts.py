@@ -21,14 +21,17 @@ from recovery.retry import Duration, to_seconds
 
 
 class Signal:
-    """The argument of `reconcile`.
+    """Tells a `reconcile` lookup which effect to look for, and how much time it has.
+
+    The `reconcile` function of `Journal.effect` or of an `Intent` receives it as its only argument. A simple lookup can
+    ignore it. A slow one can check `cancelled` to stop early.
 
     Attributes:
         key: The effect's key.
-        attempt: The number of the latest attempt, from 1.
-        first_at: The time of the first intent, in nanoseconds since the epoch.
-        last_at: The time of the latest intent.
-        deadline: When the answer will no longer be used, in `time.monotonic()` seconds.
+        attempt: The number of the latest attempt to run the effect, counting from 1.
+        first_at: When the first attempt started, in nanoseconds since the Unix epoch.
+        last_at: When the latest attempt started, in the same unit.
+        deadline: When the lookup's `reconcile_timeout` ends, as a `time.monotonic()` value. A later answer is ignored.
     """
 
     def __init__(self, entry: EffectEntry, seconds: float) -> None:
@@ -41,17 +44,24 @@ class Signal:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the answer is no longer needed."""
+        """Whether the `reconcile` lookup should give up, because its time is over or `cancel` was called."""
         return self._cancelled.is_set() or time.monotonic() >= self.deadline
 
     def wait(self, seconds: Duration) -> bool:
-        """Sleep for `seconds`, or until cancelled. Return `True` if cancelled."""
+        """Sleep inside a `reconcile` lookup, for example between two requests, but wake early if its time is over.
+
+        Return `True` if the lookup should give up, because its deadline has passed or `cancel` was called. Return
+        `False` after a full sleep.
+        """
         seconds = _sleep_seconds(seconds)
         limited = self._limit(seconds)
         return self._cancelled.wait(limited) or self._after_timeout(limited < seconds)
 
     def cancel(self) -> None:
-        """Mark the answer as no longer needed."""
+        """Tell the running `reconcile` lookup to give up: `cancelled` becomes true, and `wait` returns at once.
+
+        The journal calls this when it stops waiting for the lookup's answer. You rarely need to.
+        """
         self._cancelled.set()
 
     def _limit(self, seconds: float) -> float:
@@ -64,14 +74,24 @@ class Signal:
 
 
 class AsyncSignal(Signal):
-    """The `Signal` of an `AsyncJournal`. Await `wait` in a coroutine; in a plain function it blocks."""
+    """Tells a `reconcile` lookup of an `AsyncJournal` which effect to look for, and how much time it has.
+
+    The lookup receives it as its only argument, and can ignore it. It has the attributes of `Signal`, such as `key` and
+    `cancelled`. The difference is that an `async def` lookup must await its `wait` method.
+    """
 
     def __init__(self, entry: EffectEntry, seconds: float) -> None:
         super().__init__(entry, seconds)
         self._wakeups: list[LoopWakeup] = []
 
     def wait(self, seconds: Duration) -> Any:
-        """Sleep for `seconds`, or until cancelled. Return `True` if cancelled."""
+        """Sleep inside a `reconcile` lookup, for example between two requests, but wake early if its time is over.
+
+        In an `async def` lookup, write `await signal.wait(1)`. In a plain function, the call blocks.
+
+        The result is `True` if the lookup should give up, because its deadline has passed or `cancel` was called. It is
+        `False` after a full sleep.
+        """
         try:
             asyncio.get_running_loop()
         except RuntimeError:
@@ -80,7 +100,10 @@ class AsyncSignal(Signal):
         return self._wait(seconds, self._limit(seconds))
 
     def cancel(self) -> None:
-        """Mark the answer as no longer needed."""
+        """Tell the running `reconcile` lookup to give up: `cancelled` becomes true, and `wait` returns at once.
+
+        The journal calls this when it stops waiting for the lookup's answer. You rarely need to.
+        """
         super().cancel()
         for wakeup in self._wakeups[:]:
             wakeup.set()
@@ -103,14 +126,17 @@ def _sleep_seconds(duration: object) -> float:
 
 
 class Attempt(msgspec.Struct, frozen=True):
-    """The result of `current_attempt`.
+    """Describes the current attempt to run an effect, as `current_attempt()` returns it.
 
     Attributes:
         key: The effect's key.
-        attempt: The number of the attempt, from 1.
-        not_after: The intent's time plus `run_timeout`, in nanoseconds since the epoch, or `None`.
-        idempotency_key: 32 hexadecimal digits for the provider. They depend only on the journal ID and the key.
-        deadline: The end of `run_timeout` in `time.monotonic()` seconds. `None` without that option, and in a lookup.
+        attempt: The number of the attempt, counting from 1.
+        idempotency_key: Send this to the provider, so that it can recognize a repeated request. It has 32 hexadecimal
+            digits, and is the same in every attempt of the effect.
+        not_after: The time after which the effect must not send its request, in nanoseconds since the Unix epoch. It is
+            the attempt's start plus the effect's `run_timeout`, or `None` without that option.
+        deadline: The same moment as a `time.monotonic()` value. It is `None` without `run_timeout`, and in a
+            `reconcile` lookup.
     """
 
     key: StoredKey
@@ -121,18 +147,22 @@ class Attempt(msgspec.Struct, frozen=True):
 
     @property
     def remaining(self) -> float | None:
-        """The seconds from now until `deadline`, or `None` without one. At 0, `run` must not send anything.
+        """The seconds that are left of the effect's `run_timeout`, or `None` if it has none or this is a lookup.
 
-        Unlike a comparison with `not_after`, this is not affected if the system clock is changed.
+        Use it as the timeout of your request. If it is 0, do not send the request. A change of the system clock does
+        not affect it.
         """
         return None if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
 
 def current_attempt() -> Attempt:
-    """Return the attempt that is being run or reconciled.
+    """Return details of the effect that is running now, such as the idempotency key to send to the provider.
+
+    Call it inside an effect's function or its `reconcile` lookup, as in `current_attempt().idempotency_key`. The result
+    also has the effect's key and the number of the attempt.
 
     Raises:
-        RuntimeError: The caller is not inside an effect's `run` or `reconcile`.
+        RuntimeError: It was called outside an effect or lookup.
     """
     attempt = _running_attempt()
     if attempt is None:

@@ -334,12 +334,12 @@ class JournalBase:
 
     @property
     def path(self) -> str:
-        """The journal's location. A directory is given as an absolute path."""
+        """Where the journal is stored: an absolute directory path, a PostgreSQL URL without password, or ":memory:"."""
         return self._store.location
 
     @property
     def journal_id(self) -> str:
-        """The journal's ID, as 32 hexadecimal digits."""
+        """A random ID that the journal got when it was created, as 32 hexadecimal digits."""
         return self._store.journal_id
 
 

@@ -21,17 +21,18 @@ from journal.values import Cursor, Finding
 def restore(
     backup: str | os.PathLike[str], path: str | os.PathLike[str], *, clock: Callable[[], int] = time.time_ns
 ) -> Cursor:
-    """Create a journal from a backup, and return its last position.
+    """Create a journal at `path` from a backup, and return the number of the last record that it contains.
 
-    The copy is verified and flushed before it can be opened. It runs no new effects until you call
-    `Journal.confirm_restored`, because effects may have happened after the backup.
+    The new journal does not know which effects happened after the backup, and could repeat them. So it runs no new
+    effect until you call `Journal.confirm_restored`. It can be opened only once it is complete, verified and flushed to
+    disk.
 
     Args:
-        backup: The output of `Journal.backup`, or any journal that is not being written. It is not changed. If it is
-            a directory that an earlier release wrote, the copy is migrated.
-        path: A missing or empty directory whose parent exists, or the URL of a missing or empty PostgreSQL journal. A
-            restore to a URL needs the schema's owner, and space for a copy in the temporary directory.
-        clock: Returns the time in nanoseconds since the epoch.
+        backup: A directory that `Journal.backup` wrote, or any journal that is not being written. It is not changed. If
+            an earlier release wrote the directory, the new journal is upgraded to the current format.
+        path: A missing or empty directory whose parent exists, or the URL of a missing or empty PostgreSQL journal. For
+            a URL, connect as the role that owns the schema, and leave space for a copy in the temporary directory.
+        clock: Returns the time in nanoseconds since the Unix epoch.
 
     Raises:
         FileNotFoundError: `backup` holds no journal, or the parent of `path` does not exist.
@@ -57,10 +58,11 @@ def restore(
 
 
 def verify(path: str | os.PathLike[str]) -> Iterator[Finding]:
-    """Yield a `Finding` for each problem in a journal, even one that cannot be opened.
+    """Check the journal at `path` for corruption, and yield a `Finding` for each problem.
 
-    `path` is a directory or a PostgreSQL URL. A directory is checked in a subprocess, because a corrupt file can crash its
-    reader. Nothing is changed.
+    Unlike `Journal.verify`, this works even if the journal is too damaged to open. `path` is a directory or a
+    PostgreSQL URL. Nothing is changed. A directory is checked in a subprocess, because a corrupt file can crash the
+    process that reads it.
 
     Raises:
         FileNotFoundError: There is no data file.

@@ -28,23 +28,28 @@ Subject = tuple[str, str, int | None]
 
 
 class Reducer(msgspec.Struct, frozen=True):
-    """Computes a stream's state from its operations.
+    """Describes how to compute a current state, such as a balance, from a stream (a named list of events).
 
-    The functions must be pure and must not call a journal. Each state is stored as JSON (at most 16 MiB) and decoded as
-    `type` before it is used. If `version` or the structure of `type` changes, the state is rebuilt from the log. That is
-    impossible after compaction, so a compacted stream then needs `upgrade`.
+    For example, `Reducer(initial=lambda: 0, apply=lambda total, event: total + event["amount"], type=int)` adds up
+    amounts. Pass it to `journal.open` as `state`, and read the state with `Journal.load`. The functions must have no
+    side effects, and must not call a journal.
+
+    The journal saves the state now and then, so that it need not apply all events each time. If you change `version` or
+    the structure of `type`, it computes the state again from the first event.
 
     Attributes:
         initial: `initial()` returns the state of an empty stream.
-        apply: `apply(state, operation)` returns the next state.
-        snapshot_every: The number of operations after which an append also saves a snapshot.
-        version: Increase it whenever the functions or the type change. An earlier version then cannot compact the
-            operations that this one needs.
-        upgrade: `upgrade(state)` receives a compacted stream's snapshot as plain JSON and returns it as `type`. The
-            snapshot may come from any earlier version, or from this version with another type. It is overwritten only
-            if it comes from an earlier version.
-        envelope: Pass `apply` an `Envelope`, which has the operation with its sequence, ID, actor and time, instead of
-            the bare operation. `validate` and `authorize` still receive the operation.
+        apply: `apply(state, operation)` returns the state after one more event (operation).
+        snapshot_every: Save the state after this many operations.
+        version: Increase it whenever you change the functions or the type. Code with an earlier version then cannot
+            delete operations that this version needs.
+        upgrade: Needed if you change the reducer after `Journal.compact` has deleted old operations, because the state
+            cannot be computed again then. It receives the saved state as plain JSON, and returns it as `type`. That
+            state may come from any earlier version, or from this version with another type. Only one from an earlier
+            version is overwritten.
+        envelope: If true, `apply` receives an `Envelope`, which has the operation with its number, ID, actor and time.
+            The journal's `validate` and `authorize` still receive the bare operation.
+        type: The type of the state. The state is stored as JSON of at most 16 MiB, and read back as this type.
 
     Raises:
         TypeError: A function has the wrong signature, a number is not an `int`, or `envelope` is not a `bool`.
