@@ -13,16 +13,18 @@ from journal.values import EffectRecord, JobInfo, LogEntry, _Response
 
 
 class JobFilter(TypedDict, total=False):
-    """The keyword arguments that select jobs. A job must match all that are not `None`.
+    """The keyword arguments with which `Admin.jobs` and `Admin.preview` select jobs.
+
+    A job must match all filters that are given and not `None`.
 
     Attributes:
         handler: The name of a handler.
-        status: A value of `JobInfo.status`.
-        id: A complete ID.
-        prefix: The start of an ID.
-        labels: Labels that the job must all have.
-        error: Text in the error of an unfinished job, in any case.
-        group: The `id` of a `FailureGroup`.
+        status: "pending", "running", "waiting", "parked", "completed" or "cancelled".
+        id: The job's complete ID.
+        prefix: The start of the job's ID.
+        labels: Labels that the job must all have, from the handler's `labels` option.
+        error: Text that occurs in the error of an unfinished job. Case is ignored.
+        group: The `id` of a group of similar failures, from `Admin.failures`.
         parent: The handler and the ID of the job that submitted it.
     """
 
@@ -37,7 +39,12 @@ class JobFilter(TypedDict, total=False):
 
 
 class JobPage(msgspec.Struct, _Response, frozen=True):
-    """A page of `Admin.jobs`. Pass `next` as `after` to continue; it is `None` on the last page."""
+    """One page of jobs, as `Admin.jobs` returns it.
+
+    Attributes:
+        jobs: The jobs on this page.
+        next: Pass it to `Admin.jobs` as `after` to get the next page. It is `None` on the last page.
+    """
 
     jobs: list[JobInfo]
     next: str | None
@@ -51,8 +58,10 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
     Attributes:
         id: Pass it as `group=` to `Admin.jobs` or `Admin.preview` to select these jobs.
         effect: The name of the effect that stopped them, if there is one.
-        error: The error of the job with the ID `example`, which is the oldest.
-        since: The earliest time at which one of the jobs got its current status.
+        error: The error of the oldest of the jobs.
+        since: The earliest time at which one of the jobs got its current status, in nanoseconds since the Unix epoch.
+        count: The number of jobs.
+        example: The ID of the oldest of the jobs.
     """
 
     id: str
@@ -67,12 +76,18 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
 
 
 class Preview(msgspec.Struct, _Response, frozen=True):
-    """The jobs that `Admin.apply` would retry or cancel.
+    """The result of `Admin.preview`: the jobs that a bulk retry or cancellation would change.
+
+    Pass it to `Admin.apply` to carry out the action.
 
     Attributes:
-        position: Marks when the preview was made. `apply` leaves alone a job that changes after that.
-        jobs: Up to ten of the `count` jobs.
-        uncertain: Other matching jobs, which a retry leaves out because each needs `Admin.resolve`.
+        action: The action that was previewed.
+        filters: The filters that selected the jobs.
+        count: The number of jobs that would be changed.
+        position: Marks when the preview was made. `apply` skips a job that changes after that.
+        jobs: Up to ten of those jobs, as examples.
+        uncertain: The number of further matching jobs that a retry leaves out, because each is parked at an uncertain
+            effect. Use `Admin.resolve` for those.
     """
 
     action: Literal["retry", "cancel"]
@@ -84,9 +99,11 @@ class Preview(msgspec.Struct, _Response, frozen=True):
 
 
 class Applied(msgspec.Struct, _Response, frozen=True):
-    """The result of `Admin.apply`: how many jobs it changed, and how many it skipped.
+    """The result of `Admin.apply`, which retries or cancels many jobs at once.
 
-    A job is skipped if it has changed since the preview.
+    Attributes:
+        changed: The number of jobs that were retried or cancelled.
+        skipped: The number that were left alone, because they had changed since `Admin.preview` selected them.
     """
 
     changed: int
@@ -94,9 +111,14 @@ class Applied(msgspec.Struct, _Response, frozen=True):
 
 
 class Traceback(msgspec.Struct, _Response, frozen=True):
-    """The error and traceback of one failed attempt of the handler, effect or step called `name`.
+    """The error and traceback of one failed attempt of a handler, effect or step.
 
-    A failed `reconcile` lookup has the name of its effect.
+    Attributes:
+        at: When the failure was recorded, in nanoseconds since the Unix epoch.
+        kind: What failed, such as "handler", "effect" or "step". A failed `reconcile` lookup counts as its effect.
+        name: The name of that handler, effect or step.
+        error: The exception, as `Type: text`.
+        text: The formatted traceback.
     """
 
     at: int
@@ -107,9 +129,16 @@ class Traceback(msgspec.Struct, _Response, frozen=True):
 
 
 class Call(msgspec.Struct, _Response, frozen=True):
-    """A call that a handler made, such as an effect. `JobDetail` uses it to show where a replay took another path.
+    """One call that a handler made, such as a call of an effect.
 
-    If the call submitted a child job, `kind` is "submit", `name` is the child's stream and `key` is `(stream, id)`.
+    If a job is parked because a replay took another path, `JobDetail` has two of these: the call that the job made
+    originally, and the call that the replay was about to make instead.
+
+    Attributes:
+        kind: The type of call, such as "effect", or "submit" for the submission of a child job.
+        name: The effect's name. For a child job, it is the name of its stream, which is its handler's name by default.
+        key: The effect's key. For a child job, it is `(name, job_id)`.
+        arguments: The call's arguments by name, as plain JSON, or `None` if they are not stored.
     """
 
     kind: str
@@ -121,15 +150,19 @@ class Call(msgspec.Struct, _Response, frozen=True):
 class EffectDetail(msgspec.Struct, _Response, frozen=True):
     """An effect's state, with its arguments and the jobs that called it, as `Admin.effect` returns it.
 
-    Values are plain JSON, and `None` if they were erased or never stored.
+    Stored values are given as plain JSON, or as `None` if they were erased or never stored.
 
     Attributes:
-        name: The name of the `App` effect.
+        name: The name of the `@app.effect` function, or `None` if the effect was run with `Journal` directly.
         jobs: The first 20 jobs that called it.
-        operation: The submitted or appended value that caused it, which `stream` and `op_id` identify.
-        can_resend: Whether a job or a worker could run it again. `Admin.check_resolve` shows whether that is allowed.
+        operation: The submitted value or appended event that caused the effect. `op_id` is its ID, and `stream` is the
+            name under which it is stored.
+        can_resend: Whether a job or a worker could run the effect again. `Admin.check_resolve` shows whether that is
+            allowed now.
         is_resend_due: Whether an operator has asked to send it again, and no worker has done so yet.
         worker: `<host>:<process ID>` while an attempt is running, and otherwise `None`.
+        record: The effect's state, such as whether it happened and its result.
+        arguments: The arguments of the call, by name.
     """
 
     record: EffectRecord
@@ -150,8 +183,11 @@ class Duplicate(msgspec.Struct, _Response, frozen=True):
     This can occur on PostgreSQL, if a worker that was cut off reports a success after the effect has run again.
 
     Attributes:
-        attempt: The number of the attempt that reported late. It ended at time `at` with the result `proof`.
-        position: Identifies this report. Pass it to `Admin.acknowledge` as `expected_position`.
+        effect: The effect, with its recorded outcome.
+        attempt: The number of the attempt that reported its success late.
+        at: When that attempt ended, in nanoseconds since the Unix epoch.
+        proof: The result that it reported, such as the ID of a second charge.
+        position: Identifies this entry. Pass it to `Admin.acknowledge` as `expected_position`.
     """
 
     effect: EffectDetail
@@ -162,15 +198,20 @@ class Duplicate(msgspec.Struct, _Response, frozen=True):
 
 
 class JobDetail(msgspec.Struct, _Response, frozen=True):
-    """The result of `Admin.job`: a job's state, its submitted value as plain JSON, its effects and its history.
+    """Everything that the journal knows about one job, as `Admin.job` returns it.
 
     Attributes:
+        job: The job's state.
+        operation: The value that was submitted, as plain JSON.
+        is_erased: Whether `Admin.erase` has removed the job's data.
+        effects: The effects that the job has called.
+        timeline: The journal's records about the job, oldest first.
         tracebacks: The failed attempts of the handler and of its calls, oldest first.
-        children: The number of the job's children, for each status that occurs.
+        children: How many of the jobs that it submitted have each status, such as `{"completed": 3}`.
         awaited_jobs: Up to 20 unfinished jobs that it waits for, in a wait or because of `ordered_by`.
         awaited_events: The names under which it waits for a value from `Job.deliver`.
         missing_call: If a replay took another path, the earlier call that the replay skipped.
-        new_call: The call that the replay was about to make instead, or `None` if it was about to complete.
+        new_call: The call that this replay was about to make instead, or `None` if it was about to complete.
     """
 
     job: JobInfo
@@ -187,7 +228,18 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
 
 
 class HandlerStatus(msgspec.Struct, _Response, frozen=True):
-    """The number of one handler's unfinished jobs in each status. See `Status` for the fields."""
+    """How many unfinished jobs one handler has, as `Admin.status` lists it in `handlers`.
+
+    Attributes:
+        name: The handler's name.
+        stream: The name under which its submitted values are stored. By default, it is the handler's name.
+        pending: The jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
+        running: The jobs that a worker is running.
+        waiting: The jobs that wait for something else, such as a time, a message or a retry.
+        parked: The jobs that need an operator.
+        backlog_seconds: How long the oldest job that is pending, or past its wake-up time, has waited. 0 if there is
+            none.
+    """
 
     name: str
     stream: str
@@ -199,11 +251,17 @@ class HandlerStatus(msgspec.Struct, _Response, frozen=True):
 
 
 class WorkerInfo(msgspec.Struct, _Response, frozen=True):
-    """A running background worker, with the names of its handlers.
+    """A worker that is running, as `Admin.status` lists it in `workers`.
 
     Attributes:
+        host: The name of its host.
+        pid: Its process ID.
+        started_at: When it started, in nanoseconds since the Unix epoch.
+        concurrency: The number of jobs that it can run at once.
+        handlers: The names of the handlers whose jobs it runs.
         jobs: The jobs that it is running, and that count against its `concurrency`.
-        overdue: Its jobs that are still in a call although they were cancelled or their `run_timeout` has passed.
+        overdue: Its jobs that seem stuck: they are still in a call, although they were cancelled or the call's
+            `run_timeout` has passed.
     """
 
     host: str
@@ -216,9 +274,15 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
 
 
 class Pause(msgspec.Struct, _Response, frozen=True):
-    """A handler or an effect that the operator `actor` paused at time `at`.
+    """A handler or an effect that an operator has stopped with `Admin.pause`, as `Admin.status` lists it in `pauses`.
 
-    To end only this pause, pass `position` to `Admin.resume` as `expected_position`.
+    Attributes:
+        kind: Whether a handler or an effect is paused.
+        name: Its name.
+        at: When it was paused, in nanoseconds since the Unix epoch.
+        actor: The operator's name.
+        reason: The operator's explanation.
+        position: Identifies this pause. To end only this one, pass it to `Admin.resume` as `expected_position`.
     """
 
     kind: Literal["handler", "effect"]
@@ -230,17 +294,20 @@ class Pause(msgspec.Struct, _Response, frozen=True):
 
 
 class LimitStatus(msgspec.Struct, _Response, frozen=True):
-    """How busy a limit from `App.limit` is, as `Status.limits` lists it.
+    """How busy a limit from `App.limit` is, as `Admin.status` lists it in `limits`.
 
-    A function without a limit is listed too while it is held back because it raised `RetryAfter`. If the limit counts
-    separately for many values (`Limit.by`), `running` and `waiting` may be too low.
+    A function that has no limit is listed too, under its own name, while it is held back because it raised
+    `RetryAfter`.
 
     Attributes:
-        rate: The number of starts, and the period in seconds.
-        running: The calls that are running. They are counted only if the limit has a `concurrency`.
-        waiting: The jobs that wait for the limit. For a handler's limit without `by`, they count as pending instead.
-        held_until: When the delay that a `RetryAfter` asked for ends.
-        is_saturated: Whether jobs are in line, or the limit as a whole has no room.
+        name: The limit's name.
+        concurrency: The most calls that may run at once, or `None`.
+        rate: `(n, seconds)` if at most `n` calls may start in that many seconds, or `None`.
+        running: The number of calls that are running. They are counted only if the limit has a `concurrency`.
+        waiting: The number of jobs that wait for the limit. Jobs that wait for a handler's limit count as pending
+            instead, unless it uses `Limit.by`. With very many `by` groups, this and `running` may be too low.
+        held_until: When the delay that a `RetryAfter` asked for ends, in nanoseconds since the Unix epoch, or `None`.
+        is_saturated: Whether jobs are waiting for the limit, or it has no room for another call.
     """
 
     name: str
@@ -253,15 +320,18 @@ class LimitStatus(msgspec.Struct, _Response, frozen=True):
 
 
 class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
-    """When a schedule last ran and runs next, as `Status.schedules` lists it. `name` is its handler's name.
+    """When an `@app.schedule` handler last ran and runs next, as `Admin.status` lists it in `schedules`.
+
+    `name` is the handler's name. Times are in nanoseconds since the Unix epoch.
 
     Attributes:
         when: The cron expression, or the interval in seconds.
         last_at: The latest scheduled time that got a job or was skipped.
-        next_at: The scheduled time after that, which may be in the past. It is `None` if this host lacks the time zone.
+        next_at: The next scheduled time, which is in the past if the schedule is late. It is `None` if this host does
+            not know the time zone.
         late_seconds: How long ago `next_at` passed, or 0. It is 0 while the handler is paused.
         is_late: Whether `late_seconds` is more than a minute.
-        position: Changes with each new job. Pass it to `Admin.run_schedule` as `expected_position`.
+        position: A version number that changes with each new job. `Admin.run_schedule` takes it as `expected_position`.
     """
 
     name: str
@@ -275,7 +345,14 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
 
 
 class RunningCall(msgspec.Struct, _Response, frozen=True):
-    """An effect that is running now. `name` is the effect's name, and `worker` is `<host>:<process ID>`."""
+    """An effect that is running now. `Admin.status` reports the longest-running one as `oldest_call`.
+
+    Attributes:
+        key: The effect's key.
+        name: The name of the `@app.effect` function, or `None` if the effect was run with `Journal` directly.
+        started_at: When this attempt started, in nanoseconds since the Unix epoch.
+        worker: The process that is running it, as `<host>:<process ID>`.
+    """
 
     key: StoredKey
     name: str | None
@@ -284,14 +361,17 @@ class RunningCall(msgspec.Struct, _Response, frozen=True):
 
 
 class UnconfirmedRestore(msgspec.Struct, _Response, frozen=True):
-    """A restore from a backup, or a database failover, that an operator has yet to confirm.
+    """Reports that the journal may have lost its latest records, after a restore from a backup or a database failover.
 
-    The journal may have lost its latest records at time `at`, so it runs no new effect until `Admin.confirm_restored`.
+    The journal could then repeat effects, so it runs no new one until an operator calls `Admin.confirm_restored`. Until
+    then, `Admin.status` has this object in `restore`.
 
     Attributes:
-        id: Identifies this restore. Pass it as `expected_id`.
-        jobs: The unfinished jobs. Each may have performed effects that the journal has lost.
-        without_lookup: The names of the effects that have no `reconcile`. If one was lost, it runs a second time.
+        id: Identifies this restore. Pass it to `Admin.confirm_restored` as `expected_id`.
+        jobs: The number of unfinished jobs. Each may have performed effects whose records were lost.
+        without_lookup: The names of the effects that have no `reconcile` lookup. If the record of such an effect was
+            lost, it runs a second time.
+        at: The time of the backup or failover, in nanoseconds since the Unix epoch.
     """
 
     id: str
@@ -301,29 +381,41 @@ class UnconfirmedRestore(msgspec.Struct, _Response, frozen=True):
 
 
 class Status(msgspec.Struct, _Response, frozen=True):
-    """The result of `Admin.status`: the unfinished jobs, the problems and the workers at time `at`.
+    """The result of `Admin.status`: an overview of a service's unfinished jobs, problems and workers.
+
+    For a health check, read `needs_operator` and `backlog_seconds`.
 
     Attributes:
+        at: When the overview was made, in nanoseconds since the Unix epoch.
+        head: The number of the journal's newest record.
         needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `duplicates`, `refused`, `restore` and
             `is_full` is set.
-        pending: The backlog: jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
-        backlog_seconds: How long the oldest pending or overdue job, or outbox entry, has waited, or 0.
-        uncertain: Effects with an uncertain outcome that no operator has resolved.
-        stalled: Interrupted or failed effects that no worker will continue. An `App` effect that certainly did not
-            happen is counted only if no caller saw the failure, as when an operator's resend fails. The jobs of a dead
-            worker are not counted here. They count as `running` until another worker takes them over.
-        outbox: Submissions and deliveries that were made with `connection=`, and that the journal has not taken in yet.
-            They wait in a table called the outbox.
-        outbox_seconds: How long the oldest outbox entry has waited, or 0.
-        refused: Outbox entries that the journal rejected. See `Journal.outbox`.
+        pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
+        running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
+        waiting: The number of jobs that wait for something else, such as a time, a message or a retry.
+        parked: The number of jobs that need an operator.
+        backlog_seconds: How long the oldest work that is ready to run has waited, or 0 if there is none.
+        uncertain: The number of effects that may or may not have happened, and that no operator has resolved.
+        stalled: The number of interrupted or failed effects that no worker will continue. An `App` effect that
+            certainly did not happen counts only if no caller saw the failure, as when an operator's resend fails.
+        outbox: The number of jobs and messages that were sent with `connection=`, and that still wait in the outbox
+            table to be moved into the journal.
+        outbox_seconds: How long the oldest of those has waited, or 0.
+        refused: The number of entries in that table that the journal rejected. `Journal.outbox` lists them.
         restore_unconfirmed: Whether `restore` is set.
-        is_full: Whether the disk of an LMDB journal is full, or the last write of this process or of a worker was
-            refused for lack of space. A worker cannot report that to a PostgreSQL server whose disk is full.
-        overdue: The number of jobs in `WorkerInfo.overdue` of all workers.
-        duplicates: The number of effects that are known to have happened twice. See `Admin.duplicates`.
-        oldest_call: The attempt of an effect that has been running for the longest time.
+        restore: Set after a restore from a backup or a database failover, until an operator confirms it.
+        is_full: Whether a local journal's disk is full, or the last write of this process or of a worker was refused
+            for lack of space. A worker cannot report that to a PostgreSQL server whose disk is full.
+        overdue: The number of jobs that are still in a call, although they were cancelled or the call's `run_timeout`
+            has passed.
+        duplicates: The number of effects that are known to have happened twice. `Admin.duplicates` lists them.
+        oldest_call: The effect that has been running for the longest time, or `None`.
+        handlers: The job counts of each handler.
         effects: The names of the effects that apps have declared.
+        workers: The workers that are running.
+        pauses: The handlers and effects that an operator has paused.
         limits: The limits that are in use, or that a running worker declares.
+        schedules: When each schedule last ran and runs next.
     """
 
     at: int
@@ -354,9 +446,15 @@ class Status(msgspec.Struct, _Response, frozen=True):
 
 
 class Activity(msgspec.Struct, _Response, frozen=True):
-    """Job counts for the time interval after `start`, up to and including `end`.
+    """How many jobs were submitted and finished in one time interval. `Admin.activity` returns a list of these.
 
-    `submitted`, `completed` and `cancelled` count changes during the interval. `unfinished` is the count at `end`.
+    Attributes:
+        start: The start of the interval, in nanoseconds since the Unix epoch. That instant is not included.
+        end: Its end, in the same unit. That instant is included.
+        submitted: The number of jobs that were submitted in the interval.
+        completed: The number that completed in it.
+        cancelled: The number that were cancelled in it.
+        unfinished: The number of unfinished jobs at `end`.
     """
 
     start: int

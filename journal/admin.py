@@ -70,20 +70,21 @@ T = TypeVar("T")
 
 
 class Admin:
-    """Inspects and repairs jobs and effects from Python, as the `journal` command does: `Admin(app.journal)`.
+    """Inspects and repairs jobs and effects from Python, as the `journal` command does.
 
-    Its methods block, and threads may share it. Queries work on a read-only journal. A query is not atomic, so a job
-    that changes during the query may be missed or counted twice.
+    Create it from an open journal, as in `Admin(app.journal).status()`. It does not need your handlers' code. Its
+    methods block, and threads may share it.
 
-    Each action takes an `actor`, which is the operator's name, and a `reason`. Both are logged in an `operator_action`
-    event and stored with the change.
+    Methods that only read work on a read-only journal. They may miss a job that changes meanwhile, or count it twice.
+    Methods that change something take `actor`, the operator's name, and `reason`, an explanation. Both are stored with
+    the change, and logged as an `operator_action` event.
 
-    A job or effect may change while an operator looks at it. Its `position` field then changes too, like a version
-    number. Pass the value that the operator saw as `expected_position` to reject the action in that case.
+    Many methods also take `expected_position`, which guards against acting on outdated information. Pass the `position`
+    field of the job or effect that you read. If it has changed since, the action is rejected.
 
     Raises:
         JobNotFoundError: A method was given an unknown job.
-        JobConflictError: A job has changed since `expected_position`.
+        JobConflictError: A job has changed since you read `expected_position` from it.
         ValueError: A filter is invalid, or `actor` or `reason` is empty.
     """
 
@@ -94,7 +95,10 @@ class Admin:
         self._ctx = journal._ctx
 
     def status(self) -> Status:
-        """Count the unfinished jobs and the effects that need attention, and list workers, limits and schedules."""
+        """Return an overview: unfinished jobs, effects that need an operator, workers, limits and schedules.
+
+        This is what `journal status` shows. For a health check, read the result's `needs_operator`.
+        """
         return overview.status(self._ctx.store, self._ctx.now(), _find_zone)
 
     def failures(self) -> list[FailureGroup]:
@@ -106,73 +110,91 @@ class Admin:
         return failures.failure_groups(self._ctx.store)
 
     def jobs(self, *, after: str | None = None, limit: int = 50, **filters: Unpack[JobFilter]) -> JobPage:
-        """Return one page of the jobs that match the filters, such as `status="parked"`. `JobFilter` lists them.
+        """Return one page of the jobs that match the filters, as in `admin.jobs(status="parked")`.
 
-        The newest job comes first, with two exceptions. A search by `parent` is in the order of submission. A search by
-        `prefix` is in the order of the IDs, unless retention has deleted many of the matching jobs.
+        `JobFilter` lists the filters. The result has up to `limit` jobs in `jobs`. To get the next page, pass the
+        result's `next` as `after`. Continue until `next` is `None`, because a page can be short or empty before the
+        end.
 
-        To get the next page, pass the previous page's `next` as `after`. If you combine filters that few jobs match, a
-        page may be short or empty although `next` is set.
+        The newest job comes first, with two exceptions. With `parent`, jobs are in the order of their submission. With
+        `prefix`, they are sorted by ID, unless the app's `retention` has deleted many of the matching jobs.
         """
         store = self._ctx.store
         return search.job_page(store, search.select(store, filters), after, limit, self._ctx.now())
 
     def label_names(self) -> list[str]:
-        """Return the label names that are in use, for example to suggest search filters.
+        """Return the names of the labels that jobs have, such as "customer", for example to suggest search filters.
 
-        They come from a random sample of 256 jobs that have labels, so a rare name may be missing.
+        Jobs get labels from the `labels` option of `@app.handler`. The names come from a random sample of 256 jobs that
+        have labels, so a rare name may be missing.
         """
         return search.label_names(self._ctx.store)
 
     def job(self, handler: str, id: str | UUID) -> JobDetail:
-        """Return the details of one job: its state, its submitted value, its effects and its history."""
+        """Return the details of one job: its state, its submitted value, its effects and its history.
+
+        `handler` is the handler's name, and `id` is the ID with which the job was submitted.
+        """
         return monitoring.job_detail(self._ctx.store, _finder(handler, id, None)(self._ctx.store))
 
     def timeline(self, op_id: str | UUID) -> list[LogEntry]:
-        """Return the history of the operation that was appended as `op_id`, and of its effects, as log records.
+        """Return all journal records about one event and the effects that it caused, to trace what happened to it.
 
-        This is for journals without an `App`; for a job, use `job`. An effect is included if `Journal.recover` ran it
-        for the operation, or if its key comes from `Committed.effect_key`. The call reads all streams and effects.
+        `op_id` is the ID that was passed to `Journal.append`. This is for code that uses `Journal` directly; for a job
+        of an `App`, use `job`.
+
+        An effect is included if `Journal.recover` ran it for the event, or if its key comes from
+        `Committed.effect_key`. The call searches all streams and effects, so it is slow on a large journal.
         """
         return monitoring.timeline(self._ctx.store, check_id(op_id))
 
     def attention(
         self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
     ) -> list[EffectDetail]:
-        """List the effects that need an operator, sorted by key. Use `resolve` to record what happened to each.
+        """List the effects that need an operator, sorted by key.
 
-        Such an effect is either uncertain or stalled. A stalled effect was interrupted or has failed, and no worker
-        will continue it.
+        These are the uncertain effects, and the interrupted or failed ones that no worker will continue. Check each
+        with its provider, and record what happened with `resolve`.
 
         Args:
-            name: The name of an `App` effect.
-            prefix: As for `Journal.effects`.
-            after: The last key of the previous page.
+            name: Only calls of the `@app.effect` function with this name.
+            prefix: Only keys that start with this string, or with this tuple's elements.
+            after: To get the next page, pass the last key of the previous one.
             limit: The maximum number of effects, or `None` for no limit.
         """
         return monitoring.attention(self._ctx.store, prefix=prefix, name=name, after=after, limit=limit)
 
     def effect(self, key: Key) -> EffectDetail | None:
-        """Return the details of the effect with this key, or `None` if the key is unused.
+        """Return an effect's state, its arguments and the jobs that called it, or `None` if the key is unused.
 
-        Raises `EffectPrunedError` if the effect's record was deleted, for example by retention.
+        Raises:
+            EffectPrunedError: The effect's record was deleted, for example by the app's `retention`.
         """
         return monitoring.effect(self._ctx.store, key)
 
     def tracebacks(self, key: Key) -> list[Traceback]:
-        """Return the failed attempts and lookups of an `App` effect, oldest first. For a job, see `JobDetail`."""
+        """Return the error and traceback of each failed attempt or `reconcile` lookup of an effect, oldest first.
+
+        `key` is the key of a call of an `@app.effect` function. For all tracebacks of a job, use `job(...).tracebacks`.
+        """
         return monitoring.effect_tracebacks(self._ctx.store, key)
 
     def duplicates(self) -> list[Duplicate]:
-        """List the effects that are known to have happened twice, oldest first, until you `acknowledge` them."""
+        """List the effects that are known to have happened twice, oldest first.
+
+        This can occur on PostgreSQL, if a worker that was cut off reports a success after the effect has run again.
+        Once you have dealt with an entry, for example by a refund, remove it from the list with `acknowledge`.
+        """
         return monitoring.duplicates(self._ctx.store)
 
     def activity(self, period: float | timedelta = 3600, *, points: int = 60) -> list[Activity]:
         """Return how many jobs were submitted and finished over time, for a chart.
 
-        The last `period` seconds are divided into `points` equal intervals, which are returned oldest first. On a busy
-        journal the period is shortened, so that it covers at most 1,000 finished jobs and 1,000 submissions to each
-        stream. An erased job no longer counts as completed or cancelled.
+        The last `period` (seconds or a `timedelta`) is divided into `points` equal intervals. The result has the counts
+        for each interval, oldest first.
+
+        On a busy journal the period is shortened, so that it covers at most 1,000 finished jobs and 1,000 submissions
+        to each handler's stream. A job whose data was removed with `erase` no longer counts as completed or cancelled.
         """
         span = nanoseconds(to_seconds(period, "period", allow_zero=False))
         return overview.activity(self._ctx.store, self._ctx.now(), span, check_int(points, "points", 1))
@@ -187,7 +209,14 @@ class Admin:
         accept_changes: bool = False,
         expected_position: int | None = None,
     ) -> bool:
-        """Resume a parked job, like `Job.retry`. Return `False` if the job is not parked."""
+        """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
+
+        This is `Job.retry` for a job that you know by its handler's name and its ID. `actor` is your name and `reason`
+        your explanation; both are stored.
+
+        Pass `accept_changes=True` to let a job whose replay took another path continue on the new path. To act only if
+        the job is unchanged since you read it, pass its `JobInfo.position` as `expected_position`.
+        """
         check_bool(accept_changes, "accept_changes")
         find = _finder(handler, id, expected_position)
         steps = changes.retry(self._ctx, find, accept_changes=accept_changes, actor=actor, note=reason)
@@ -203,16 +232,24 @@ class Admin:
         children: bool = False,
         expected_position: int | None = None,
     ) -> bool:
-        """Cancel a job, like `Job.cancel`. Return `False` if there was nothing to cancel."""
+        """Cancel a job, so that it starts no more effects. Return `False` if there was nothing to cancel.
+
+        This is `Job.cancel` for a job that you know by its handler's name and its ID. `actor` is your name and `reason`
+        your explanation; both are stored.
+
+        With `children=True`, the jobs that it submitted are cancelled too. To act only if the job is unchanged since
+        you read it, pass its `JobInfo.position` as `expected_position`.
+        """
         check_bool(children, "children")
         cancel = descendants.cancel_with_children if children else changes.cancel
         steps = cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
     def preview(self, action: Literal["retry", "cancel"], **filters: Unpack[JobFilter]) -> Preview:
-        """Show which jobs a bulk retry or cancellation would change. Pass the result to `apply` to carry it out.
+        """Find the jobs that a bulk retry or cancellation would change, without changing anything.
 
-        The filters are those of `JobFilter`.
+        For example: `preview = admin.preview("retry", handler="fulfil")`. Look at the result's `count` and `jobs`, and
+        then pass it to `apply` to carry out the action. `JobFilter` lists the filters.
         """
         return bulk.preview(self._ctx.store, action, filters, self._ctx.now())
 
@@ -225,10 +262,14 @@ class Admin:
         accept_changes: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> Applied:
-        """Retry or cancel the jobs that `preview` selected, except those that have changed since.
+        """Retry or cancel many jobs at once: those in a result of `Admin.preview`. Return how many were changed.
 
-        The jobs are changed in batches. If the call is interrupted, repeat it with the same preview. `progress` is
-        called with the number of jobs done so far, and `accept_changes` is as for `retry`.
+        A job that has changed since the preview is skipped. The jobs are changed in batches, so if the call is
+        interrupted, repeat it with the same preview.
+
+        `actor` is your name and `reason` your explanation; both are stored. With `accept_changes=True`, a retried job
+        whose replay took another path continues on the new path. `progress` is called with the number of jobs done so
+        far.
         """
         if not isinstance(preview, Preview):
             raise TypeError(f"preview must be the result of Admin.preview(), not {preview!r}")
@@ -240,13 +281,16 @@ class Admin:
         return self._act(f"{preview.action}_all", steps, actor, reason, filters=names)
 
     def run_schedule(self, name: str, *, actor: str, reason: str, expected_position: int | None = None) -> str | None:
-        """Run a schedule's handler now, in addition to its regular times, and return the new job's ID.
+        """Start a job of the `@app.schedule` handler called `name` now, in addition to its regular times.
 
-        The handler receives the current time. The job runs even if the schedule has `overlap=False` and an earlier job
-        is unfinished. The reason is only logged.
+        A worker runs the job, and the handler receives the current time. The job runs even if the schedule has
+        `overlap=False` and an earlier job is unfinished. `actor` is your name, and `reason` is only logged.
+
+        To start the job only if the schedule has had no other since you looked, pass its `ScheduleStatus.position` as
+        `expected_position`.
 
         Returns:
-            `None` if the schedule has a job after `expected_position`, or was already run by hand in this second.
+            The new job's ID. `None` if `expected_position` is out of date, or this was already called in this second.
 
         Raises:
             ValueError: The schedule is unknown.
@@ -257,8 +301,10 @@ class Admin:
     def pause(self, kind: Literal["handler", "effect"], name: str, *, actor: str, reason: str) -> bool:
         """Stop a handler or an effect from starting in any process until `resume`, for example during an outage.
 
+        For example: `admin.pause("effect", "charge", actor="ann", reason="bank is down")`.
+
         Calls that are running finish. Jobs can still be submitted, and `reconcile` lookups continue. The jobs of a
-        paused handler keep their status. A job that needs a paused effect waits with the reason `paused`.
+        paused handler keep their status. A job that reaches a paused effect waits, with the reason `paused`.
 
         Returns:
             `False` if it was already paused.
@@ -278,12 +324,13 @@ class Admin:
         reason: str,
         expected_position: int | None = None,
     ) -> bool:
-        """Let a paused handler or effect run again. Return `False` if it is not paused.
+        """Let a handler or effect that was stopped with `pause` run again. Return `False` if it is not paused.
 
-        To end only the pause that you saw, pass its `Pause.position` as `expected_position`. A later pause then stays,
-        and the result is `False`.
+        For an effect, this also ends any delay that a `RetryAfter` has imposed on it or on its limits, and then returns
+        `True`.
 
-        For an effect, this also ends each `RetryAfter` that holds it or one of its limits, and then returns `True`.
+        To avoid ending a newer pause by someone else, pass the `Pause.position` that you saw in `status()` as
+        `expected_position`. If the pause is a different one, it stays, and the result is `False`.
         """
         steps = pauses.set_paused(
             self._ctx, kind, name, is_paused=False, actor=actor, note=reason, position=expected_position
@@ -302,10 +349,13 @@ class Admin:
         event_id: str | UUID | None = None,
         expected_position: int | None = None,
     ) -> bool:
-        """Send a value to a job's `App.wait_for(name)`, like `Job.deliver`.
+        """Send a job a value, such as an approval, which its handler receives from `app.wait_for(name)`.
 
-        `id` identifies the job, and `event_id` identifies the value. Return `False` if the value is ignored, because a
-        different value came first, the wait has timed out or the job has finished.
+        This is `Job.deliver` for a job that you know by its handler's name and its `id`. `actor` is your name and
+        `reason` your explanation; both are stored. To send several values under one name, give each its own `event_id`.
+
+        Return `False` if the value is ignored, because a different value came first, the wait has timed out or the job
+        has finished.
         """
         event = messages.new_event(self._ctx, name, value, event_id, actor=actor, note=reason)
         steps = messages.deliver(self._ctx, _finder(handler, id, expected_position), event)
@@ -324,17 +374,15 @@ class Admin:
         """Record whether an uncertain effect happened, after you have checked with the provider.
 
         Pass `Accepted(result)` if it happened, `NotPerformed(why)` if it did not, or `Uncertain()` if you cannot find
-        out. **If you record `NotPerformed` for an effect that did happen, or whose request is still on its way, it
-        happens twice.**
+        out. After `NotPerformed`, a job that is parked at the effect runs it again. **If the effect did happen, or its
+        request is still on the way, it then happens twice.**
 
-        After `NotPerformed`, a job that is stopped at the effect runs it again under its retry policy.
+        No job runs the effect again if it was called outside a job, or if its job has finished or made a later call,
+        even in a `finally` block. In that case, add `resend=True` to `NotPerformed`. A worker then makes one more
+        attempt with the stored arguments. The job's replays still see the old outcome.
 
-        Pass `resend=True` if the job has finished or moved past this effect, because it will not run it again itself. A
-        call in a `finally` block counts as moving past it. Do the same for an effect that was called outside a job. A
-        worker then makes one more attempt, with the stored arguments. A job that has moved on still sees the old
-        outcome in its replays.
-
-        The reason is stored as `<reason> (by <actor>)`.
+        `actor` is your name and `reason` your explanation. They are stored as `<reason> (by <actor>)`. To act only if
+        the effect is unchanged since you read it, pass its `EffectRecord.position` as `expected_position`.
 
         Raises:
             EffectConflictError: The effect is unknown, is already recorded as having happened, or has changed since
@@ -356,9 +404,10 @@ class Admin:
         resend: bool = False,
         expected_position: int | None = None,
     ) -> None:
-        """Test whether `resolve` would be allowed, and raise its error if not.
+        """Test whether `Admin.resolve` would accept this outcome for an effect, without recording it.
 
-        Nothing is changed, so this works on a read-only journal.
+        Return `None` if it would, and otherwise raise the error that `resolve` would raise. The arguments are those of
+        `resolve`. Nothing is changed, so this works on a read-only journal.
         """
         check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
@@ -373,29 +422,31 @@ class Admin:
     def acknowledge(self, key: Key, *, actor: str, reason: str, expected_position: int | None = None) -> bool:
         """Record that you have dealt with an effect that happened twice, for example by a refund.
 
-        The effect then leaves the list of `duplicates`. To acknowledge only one entry, pass its `Duplicate.position` as
-        `expected_position`. Return `False` if there was nothing to acknowledge.
+        `duplicates()` then no longer lists the effect. If it has several entries there, you can remove just one by
+        passing its `Duplicate.position` as `expected_position`. Return `False` if there was nothing to acknowledge.
         """
         steps = late_successes.acknowledge(encode_key(key), expected_position, f"{reason} (by {actor})")
         return self._act("acknowledge", steps, actor, reason, key=key)
 
     def confirm_restored(self, *, actor: str, reason: str, expected_id: str | None = None) -> bool:
-        """Let effects run again after the journal was restored from a backup.
+        """Let new effects run again after the journal was restored from a backup.
 
         A restored journal does not know what happened after the backup, so it runs no new effect until this call. **An
-        effect that happened after the backup and has no `reconcile` lookup then happens twice.** `Status.restore` names
-        such effects, so read it first. The actor and the reason are only logged.
+        effect that happened after the backup and has no `reconcile` lookup then happens twice.**
+
+        Read `status().restore` first, which names the effects that have no lookup. Pass its `id` as `expected_id` to
+        confirm only that restore. `actor` and `reason` are only logged.
 
         Returns:
-            `False` if there is no unconfirmed restore, or it is not the one with `expected_id`.
+            `False` if there was nothing to confirm, or the restore is not the one with `expected_id`.
         """
         return self._act("confirm_restored", resolution.confirm_restored(self._ctx, expected_id), actor, reason)
 
     def retire(self, handler: str, *, actor: str, reason: str) -> int:
-        """Cancel the jobs of a handler that was removed from the code, and return how many were cancelled.
+        """Tell the journal that a handler was removed from the code, and return how many of its jobs this cancels.
 
-        The journal then forgets the handler. Its jobs are no longer listed, but `App(retention=...)` still deletes
-        them. If the call is interrupted, repeat it.
+        The handler's unfinished jobs are cancelled, and none of its jobs is listed any longer. The app's `retention`
+        option still deletes them later. If the call is interrupted, repeat it.
 
         Raises:
             ValueError: The handler is unknown, or a running worker still has it.
@@ -405,16 +456,18 @@ class Admin:
     def erase(
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None
     ) -> int:
-        """Remove a finished job's data, such as personal data, and return the number of records changed.
+        """Remove a finished job's data, for example to delete personal data, and return the number of records changed.
 
-        This atomically removes the submitted value, arguments, results, delivered values, error text and earlier
-        reasons. If other handlers got a job for the same submission, those jobs are erased too. IDs, keys and statuses
-        remain, so nothing runs again.
+        This removes the submitted value, the arguments and results of its calls, delivered values, error text and
+        operators' earlier reasons, all in one commit. IDs, keys and statuses remain, so nothing runs again. If other
+        handlers got a job for the same submission, those jobs are erased too.
 
-        The old bytes stay on disk until `Journal.vacuum`. The call scans all effects in the journal.
+        The old bytes stay on disk until you call `Journal.vacuum`. The call scans all effects, so it is slow on a large
+        journal.
 
         Raises:
-            JobConflictError: An unfinished job needs the data, or a `Reducer` computes a state from the job's stream.
+            JobConflictError: An unfinished job needs the data, or a `Reducer` computes a state from the submitted
+                values.
             EffectConflictError: One of the effects is unfinished.
             InvalidCompactionError: A reader that uses `Journal.save_cursor` has not read the submitted value yet.
         """
@@ -422,18 +475,25 @@ class Admin:
         return self._act("erase", steps, actor, reason, handler=handler, op_id=str(id))
 
     def erase_stream(self, stream: str, *, actor: str, reason: str) -> int:
-        """Act like `erase` for everything that was submitted or appended to a stream.
+        """Remove the data of all jobs or events in a stream, for example to delete personal data.
 
-        A handler's stream has the handler's name by default. Operations from before a `Journal.reset` are included. If
-        the call is interrupted, repeat it.
+        A stream is the name under which values are submitted or appended. For jobs, it is the handler's name by
+        default. Each value is treated as in `erase`: its content goes, and its ID remains so that nothing runs again.
+        Values from before a `Journal.reset` are included.
 
-        If a `Reducer` computes the stream's state, the saved state is deleted too. `load` and `append` then raise
-        `CorruptRecordError` until the stream is reset.
+        Return the number of records changed. If the call is interrupted, repeat it.
+
+        If a `Reducer` computes a state from the stream, the saved state is deleted too. `Journal.load` and
+        `Journal.append` then raise `CorruptRecordError` until you call `Journal.reset`.
         """
         return self._act("erase", erasure.erase_stream(self._ctx, stream, actor, reason), actor, reason, stream=stream)
 
     def erase_effect(self, key: Key, *, actor: str, reason: str) -> int:
-        """Act like `erase` for the arguments, result and errors of one effect or step, such as one outside a job."""
+        """Remove the stored arguments, result and errors of one effect or step, for example to delete personal data.
+
+        Use it for an effect that was called outside a job; `erase` covers a whole job. The key remains, so the effect
+        does not run again. Return the number of records changed.
+        """
         return self._act("erase", erasure.erase_effect(self._ctx, key), actor, reason, key=key)
 
     def _act(self, action: str, steps: Steps[T], actor: str, reason: str, **fields: Any) -> T:

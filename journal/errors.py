@@ -36,9 +36,12 @@ StoredKey = str | tuple[str | int, ...]
 class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
     """Raise this from an effect or its `reconcile` lookup to report that the effect certainly did not happen.
 
-    The effect may then run again, so raise it only with evidence, such as a refused connection. A timeout is not
-    evidence, and nor is a `NotPerformed` that comes out of another effect or step that the function calls.
-    An operator can also pass an instance to `Journal.resolve`. `why` is the first argument as a string.
+    For example: `raise NotPerformed("connection refused")`. The text is kept in the attribute `why`. The effect may
+    then run again, so raise it only if you are sure. After a timeout you cannot be sure, because the request may have
+    arrived.
+
+    If the exception comes out of another effect or step that your function calls, it does not count for your function.
+    An operator can also pass an instance to `resolve`, to record that an uncertain effect did not happen.
     """
 
     def __init__(self, *why: object) -> None:
@@ -47,15 +50,16 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
 
 
 class RetryAfter(NotPerformed):
-    """Raise this from an effect, step or lookup if the provider refuses a request for now, as with HTTP status 429.
+    """Raise this from an effect, step or lookup if the provider asks you to slow down, as with HTTP status 429.
 
-    The call is tried again after `delay`, and does not count as an attempt. Until then, all processes hold back the
-    calls that share a limit with the function. If the function has no limit, they hold back only its own calls.
+    For example, after `raise RetryAfter(30)` the call is tried again in 30 seconds, without using up one of its
+    attempts. Meanwhile, all processes hold back other calls of the function. If it has a limit from `App.limit`, they
+    hold back all calls under that limit.
 
-    From an effect, it declares that nothing happened. From a `reconcile` lookup, it only postpones the lookup.
+    From an effect, it also declares that nothing happened. From a `reconcile` lookup, it only postpones the lookup.
 
     Args:
-        delay: Seconds or a `timedelta`. It is kept between a second and a day.
+        delay: Seconds or a `timedelta`. Less than a second counts as a second, and more than a day as a day.
 
     Raises:
         TypeError: `delay` is not a duration.
@@ -74,7 +78,10 @@ class RetryAfter(NotPerformed):
 
 
 class JournalError(Exception):
-    """Base class of the journal's errors."""
+    """The base class of this library's errors. Catch it to handle any of them.
+
+    Invalid arguments raise `TypeError` or `ValueError` instead.
+    """
 
     def __repr__(self) -> str:
         # The default shows `args`, which can include a record and its proof.
@@ -89,9 +96,14 @@ class _OperationError(JournalError):
 
 
 class IdentityConflictError(_OperationError):
-    """Raised when `submit` or `append` reuses an ID with a different value or actor.
+    """Raised when `submit` or `append` is called with an ID that was already used for a different value or actor.
 
-    `position` is the number of the record that first used the ID. It is 0 if both uses are in the same call.
+    Repeating a call is safe only with the same value. Use a new ID for a new job or event.
+
+    Attributes:
+        stream: The name under which the value was to be stored. For a job, that is the handler's name by default.
+        op_id: The ID.
+        position: The number of the journal record that first used the ID, or 0 if both uses are in the same call.
     """
 
     def __init__(self, stream: str, op_id: str, position: int) -> None:
@@ -107,9 +119,10 @@ class IdentityConflictError(_OperationError):
 
 
 class SequenceConflictError(JournalError):
-    """Raised by `append(..., expected=n)` if the stream's last operation is not number `n`.
+    """Raised by `Journal.append(..., expected=n)` if the last event in the stream is not number `n`.
 
-    Usually another writer has appended first. Read the stream again and retry.
+    Usually another writer has appended to that stream (a named list of events) first. Nothing was written, so read the
+    stream again and retry. The attribute `sequence` is the actual number of its last event.
     """
 
     def __init__(self, stream: str, sequence: int, expected: int) -> None:
@@ -125,14 +138,17 @@ class SequenceConflictError(JournalError):
 
 
 class InvalidOperationError(_OperationError):
-    """Raised when a submitted or appended value is invalid, or a stored one can no longer be read.
+    """Raised when a value that you submit or append is invalid, or when a stored one can no longer be read.
 
-    For example, the value does not fit its type, or the `validate` or `Reducer` that you gave to `journal.open` raised.
+    Usually the value does not fit its declared type. It is also raised if the `validate` function or the `Reducer` that
+    you passed to `journal.open` raised an exception for the value.
 
     Attributes:
-        position: The number of the value's record if it is already stored, and otherwise `None`.
-        was_read: True if a stored value was decoded, but the reducer failed to apply it.
-        op_id: The value's ID. It is empty if the reducer's initial state is invalid.
+        position: The number of the value's record if it is already stored. Otherwise it is `None`, and nothing was
+            written.
+        was_read: True if a stored value could be decoded, but the `Reducer` raised for it.
+        op_id: The value's ID. It is empty if the problem is the reducer's initial state.
+        reason: What is wrong with the value.
     """
 
     def __init__(
@@ -158,11 +174,13 @@ class InvalidOperationError(_OperationError):
 
 
 class OperationRefusedError(_OperationError):
-    """Raised when the journal does not allow an operation to be stored. `reason` gives the cause.
+    """Raised when the journal refuses to store an event or a job. Nothing was written.
 
-    - The `authorize` callback of `journal.open` rejected it.
-    - The `replica` name that was passed to `append` belongs to another actor.
-    - A job was submitted with `connection=`, and was rejected after that transaction committed.
+    The attribute `reason` gives the cause, which is one of these:
+
+    - The `authorize` function that you passed to `journal.open` rejected the event.
+    - The `replica` (device name) that you passed to `append` was first used by another `actor` (user).
+    - A job was submitted in your own transaction with `connection=`, and failed the journal's checks after the commit.
     """
 
     def __init__(self, stream: str, op_id: str, actor: str, reason: str) -> None:
@@ -178,7 +196,11 @@ class OperationRefusedError(_OperationError):
 
 
 class InvalidCursorError(JournalError):
-    """Raised when a cursor, the number of the record after which to read, is negative or beyond the last record."""
+    """Raised when you ask to read or recover from a point that does not exist in the journal.
+
+    The journal numbers its records, and a cursor is the number after which to continue. It must be between 0 and the
+    number of the last record. The attribute `cursor` is the value that you passed, and `head` is that last number.
+    """
 
     def __init__(self, cursor: int, head: int) -> None:
         super().__init__(cursor, head)
@@ -190,9 +212,12 @@ class InvalidCursorError(JournalError):
 
 
 class CompactedCursorError(JournalError):
-    """Raised when a read would start at old operations that `Journal.compact` has deleted.
+    """Raised when you ask to read old events that `Journal.compact` has deleted.
 
-    `floor` is the earliest cursor from which you can still read. `stream` is `None` for a read of all streams.
+    Attributes:
+        cursor: The record number after which you asked to read.
+        floor: The lowest number that you can pass instead.
+        stream: The stream (named list of events) that you read, or `None` if you read all streams.
     """
 
     def __init__(self, cursor: int, floor: int, stream: str | None = None) -> None:
@@ -214,10 +239,14 @@ class CompactedCursorError(JournalError):
 
 
 class InvalidCompactionError(JournalError):
-    """Raised when `Journal.compact` or `Journal.reset` would delete an operation that is still needed.
+    """Raised when `Journal.compact`, `Journal.reset` or `Admin.erase` would delete an event that is still needed.
 
-    If a reader has yet to read it, `cursor` is the name of that reader's saved cursor. If an effect needs it, `key` is
-    the effect's key.
+    `compact` also raises it for an unknown stream or an invalid `through`.
+
+    Attributes:
+        reason: What prevents the deletion, and how to proceed.
+        cursor: If a reader has not read the event yet, the name of its bookmark from `Journal.save_cursor`.
+        key: If an effect still needs the event, that effect's key.
     """
 
     def __init__(self, stream: str, reason: str, cursor: str | None = None, key: Key | None = None) -> None:
@@ -268,7 +297,10 @@ _UNRESOLVED: Final = {
 
 
 class EffectUnresolvedError(_EffectError):
-    """Raised when a call ends without a result for an effect that may have happened.
+    """Raised when you call an effect, and the journal does not know yet whether it happened.
+
+    For example, the effect's function timed out, so its request may or may not have reached the provider. It is safe to
+    call the effect again: the journal then looks it up, or repeats it only if that is safe.
 
     Attributes:
         reason: Why the outcome is not known. The message says what to do in each case.
@@ -284,8 +316,8 @@ class EffectUnresolvedError(_EffectError):
         record: The effect's `EffectRecord`, if it has one.
         error: The exception from this call as `Type: text`. The record's error may be from an earlier call.
         advice: Text that replaces the standard message for `reason`.
-        retry_at: When a lookup that finds nothing can be trusted (see `grace`), in nanoseconds since the Unix epoch, if
-            known.
+        retry_at: When to call again, in nanoseconds since the Unix epoch, or `None` if unknown. By then, a late request
+            would have arrived, so a lookup that finds nothing can be trusted.
     """
 
     def __init__(
@@ -317,21 +349,22 @@ class EffectUnresolvedError(_EffectError):
 
 
 class EffectFailedError(_EffectError):
-    """Raised when an effect or step has failed.
+    """Raised when an effect or step has failed, for example because a card was declined.
 
-    In a job: the effect or step failed for good, for example with a `permanent` exception. The handler can catch this
-    error and do something else. Every replay raises the same error, so it has no `__cause__`. If you need the details
-    of a failure, catch the original exception inside the effect and return a value.
+    In a job, the failure is final: the function raised one of its `permanent` exceptions, or used up its attempts with
+    `on_exhausted="raise"`. The handler can catch this error and do something else. The original exception is available
+    only as text, so that every replay sees the same error. If you need more, catch it inside the effect and return a
+    value.
 
-    Outside a job: the effect did not happen, or the function raised a `permanent` exception. It can also mean that an
-    idempotent effect failed earlier and was not retried.
+    Outside a job, the effect did not happen, or it raised a `permanent` exception. It can also mean that an idempotent
+    effect failed earlier and was not retried.
 
     Attributes:
         reason: The exception that the function raised, as `Type: text`.
-        is_final: Always true in a job.
+        is_final: True if the error was raised in a job.
         record: The effect's `EffectRecord`, if it has one. It is `None` in a job.
-        has_happened: True in the rare case that the call succeeded after the effect had been recorded as failed.
-            Resolve such an effect as `Accepted`, or the next call repeats it.
+        has_happened: True in the rare case that the call succeeded after the effect had been recorded as failed. Record
+            the success with `resolve` and `Accepted`, or the next call repeats the effect.
     """
 
     def __init__(
@@ -368,10 +401,13 @@ def _is_idempotent(record: object) -> bool:
 
 
 class EffectConflictError(_EffectError):
-    """Raised when a call does not match what the journal has recorded for the effect's key.
+    """Raised when an effect's key is reused for a different call, usually one with other arguments.
 
-    Usually the key was reused with different arguments, or with both `Journal.effect` and `Journal.run_effect`.
-    `resolve` also raises it if the effect is already recorded as having happened, or has changed since you read it.
+    Use a different key for a different action. Using one key with both `Journal.effect` and `Journal.run_effect` is
+    also a conflict.
+
+    `resolve` raises it too, if the effect is unknown, is already recorded as having happened, or has changed since you
+    read it. The attribute `reason` describes the conflict.
     """
 
     def __init__(self, key: Key, reason: str, record: Any = None) -> None:
@@ -384,9 +420,10 @@ class EffectConflictError(_EffectError):
 
 
 class EffectPrunedError(_EffectError):
-    """Raised when an effect or step has already run, but its result has been deleted. It does not run again.
+    """Raised when you call or look up an effect or step that has already run, but whose result has been deleted.
 
-    Results are deleted by the app's `retention`, by `Admin.erase` and by `Journal.prune_effects`.
+    It does not run again. If you need the result, get it from the provider. Results are deleted by the app's
+    `retention` option, by `Admin.erase` and by `Journal.prune_effects`.
     """
 
     def __init__(self, key: Key, position: int) -> None:
@@ -401,10 +438,15 @@ class EffectPrunedError(_EffectError):
 
 
 class EffectInFlightError(_EffectError):
-    """Raised when the effect is still running in this or another process. `host` is set only on PostgreSQL.
+    """Raised when you call, resolve or clear an effect that is still running in this or another process.
 
-    If that process has stopped responding but may still be running, `silent_owner` is its ID. Once you are sure that it
-    has ended, pass the ID to `journal owners retire`.
+    Try again after the effect has finished.
+
+    Attributes:
+        pid: The ID of the process that is running it.
+        host: The host of that process. It is set only on PostgreSQL.
+        silent_owner: Set if that process has stopped responding, but may still be running. Once you are sure that it
+            has ended, pass this value to the command `journal owners retire`.
     """
 
     def __init__(
@@ -430,9 +472,11 @@ class EffectInFlightError(_EffectError):
 
 
 class EffectUncertainError(_EffectError):
-    """Raised by an `App` effect that may or may not have happened, and so is not repeated.
+    """Raised by an `@app.effect` function if it is unknown whether the effect happened. It is not repeated.
 
-    Check with the provider, and record the answer with `journal resolve`. `record` is the effect's `EffectRecord`.
+    Check with the provider, and record the answer with `journal resolve`. In a job, this is raised only for an effect
+    with `on_uncertain="raise"`; by default, the job is parked instead. The attribute `record` is the effect's
+    `EffectRecord`.
     """
 
     def __init__(self, key: Key, record: Any = None) -> None:
@@ -445,14 +489,15 @@ class EffectUncertainError(_EffectError):
 
 
 class LimitExceededError(JournalError):
-    """Raised when an effect or step that was called outside a job could not start within `wait_timeout`.
+    """Raised when an effect or step is called outside a job, and is not allowed to start in time.
 
-    It was held back by a full limit, by a `RetryAfter` or by an operator's pause. In a job, the call would keep
-    waiting.
+    Its limit from `App.limit` is full, an earlier call raised `RetryAfter`, or an operator has paused it. The call
+    waited for the app's `wait_timeout`, and nothing ran. Try again later, or make the call in a job, which waits as
+    long as necessary.
 
     Attributes:
-        name: The name of the limit. For a function without limits and for a pause, it is that of the function.
-        retry_at: When there may be room, in nanoseconds since the epoch, or `None` if that is unknown.
+        name: The name of the limit. If the function has no limit or is paused, it is the function's name.
+        retry_at: When there may be room, in nanoseconds since the Unix epoch, or `None` if that is unknown.
     """
 
     def __init__(self, name: str, retry_at: int | None = None) -> None:
@@ -468,7 +513,10 @@ class LimitExceededError(JournalError):
 
 
 class WaitTimeoutError(JournalError):
-    """Raised when `App.wait_for` expires and has no default."""
+    """Raised in a handler by `app.wait_for(name, timeout=...)` if no value is delivered in time.
+
+    Catch it, or pass `default=` to `wait_for`. Otherwise the job is parked.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -488,7 +536,11 @@ class _JobError(JournalError):
 
 
 class JobNotFoundError(_JobError):
-    """Raised when a handler has no job with the given `id`. `reason` is `expired` if retention has deleted the job."""
+    """Raised when a handler has no job with the given ID.
+
+    If the job did exist, but finished so long ago that the app's `retention` option has deleted it, the attribute
+    `reason` is "expired".
+    """
 
     def __str__(self) -> str:
         if self.reason == "expired":
@@ -503,9 +555,10 @@ class JobNotFoundError(_JobError):
 
 
 class JobConflictError(_JobError):
-    """Raised when the job's state does not allow a request, such as erasing an unfinished job.
+    """Raised when a job's current state does not allow what you asked for, such as erasing an unfinished job.
 
-    `Admin` also raises it if you pass `expected_position` and the job has changed since you read it.
+    An `Admin` method also raises it if the job has changed since you read it, which the method detects if you pass
+    `expected_position`. The attribute `reason` describes the conflict.
     """
 
     def __str__(self) -> str:
@@ -513,7 +566,11 @@ class JobConflictError(_JobError):
 
 
 class JobParkedError(_JobError):
-    """Raised by `Job.result` when the job needs an operator. `reason` and `error` are those of `JobInfo`."""
+    """Raised by `Job.result` if the job is parked: it cannot continue until an operator acts.
+
+    The attribute `reason` is a short code, such as "uncertain" or "retries-exhausted". `error` is the text of the
+    exception that stopped the job.
+    """
 
     def __str__(self) -> str:
         fix = "" if self.reason == "uncertain" else "; fix the cause and retry the job, or cancel it"
@@ -521,17 +578,20 @@ class JobParkedError(_JobError):
 
 
 class JobCancelledError(_JobError):
-    """Raised by `Job.result` when the job was cancelled."""
+    """Raised by `Job.result` if the job was cancelled. The attribute `reason` is the text passed to `cancel`."""
 
     def __str__(self) -> str:
         return f"job {self.id!r} of handler {self.handler!r} was cancelled{f': {self.reason}' if self.reason else ''}"
 
 
 class CorruptRecordError(JournalError):
-    """Raised when a stored record is corrupt. A corrupt record never counts as an effect that did not run.
+    """Raised when a record in the journal is damaged and cannot be read.
 
-    It is also raised if a stream's state cannot be computed because its old operations were deleted. `advice` then
-    gives the next step.
+    Run `journal verify` to see the extent, and restore from a backup. An effect with a damaged record is never treated
+    as one that did not run, so it is not repeated.
+
+    It is also raised if `Journal.load` or `Journal.append` needs old events to compute a state, but they were deleted.
+    The attribute `advice` then gives the next step.
     """
 
     def __init__(
@@ -567,7 +627,10 @@ class _HandleError(JournalError):
 
 
 class JournalFullError(_HandleError):
-    """Raised when the disk is full or the journal has reached `max_size`. The journal stays readable."""
+    """Raised when a write fails because the disk is full or the journal has reached its `max_size` option.
+
+    Nothing was written, and the journal stays readable. Free some space and retry.
+    """
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(path, reason)
@@ -578,7 +641,10 @@ class JournalFullError(_HandleError):
 
 
 class JournalLockedError(_HandleError):
-    """Raised when the journal is already open in this process."""
+    """Raised when you open a local journal that this process already has open.
+
+    Share the existing `Journal` object, or close it first. Other processes can open the journal at the same time.
+    """
 
     def __init__(self, path: str, pid: int) -> None:
         super().__init__(path, pid)
@@ -602,7 +668,10 @@ class JournalClosedError(_HandleError):
 
 
 class JournalForkedError(_HandleError):
-    """Raised when a forked child uses a journal object that its parent opened. `pid` identifies the parent."""
+    """Raised when a forked child process uses a `Journal` object that its parent opened.
+
+    Open the journal again in the child. The attribute `pid` is the parent's process ID.
+    """
 
     def __init__(self, path: str, pid: int) -> None:
         super().__init__(path, pid)
@@ -620,7 +689,10 @@ class JournalReadonlyError(_HandleError):
 
 
 class JournalBusyError(_HandleError):
-    """Raised when another process holds a lock that the call needs. `pid` identifies that process, if known."""
+    """Raised when a call cannot proceed because another process holds a lock on the journal.
+
+    Nothing was written, so you can retry. The attribute `pid` is the ID of that process, or `None` if it is unknown.
+    """
 
     def __init__(
         self,
@@ -642,8 +714,8 @@ class JournalBusyError(_HandleError):
 class UnsupportedFormatError(_HandleError):
     """Raised when the path does not contain a journal that this version can read. The files are left unchanged.
 
-    `found` is the number of the unsupported format, or a description of the contents. `journal migrate` upgrades
-    a journal in the format of an earlier release.
+    If an earlier release wrote the journal, upgrade it with `journal migrate`. The attribute `found` is the version
+    number of its format, or a description of what the path contains instead.
     """
 
     def __init__(self, path: str, found: int | str, supported: int | str) -> None:
@@ -674,7 +746,10 @@ class UnsupportedFilesystemError(_HandleError):
 
 
 class CommitFailedError(_HandleError):
-    """Raised when a commit fails with a storage error. No part of the commit is recorded."""
+    """Raised when a write to the journal fails with a storage error, such as an I/O error of the disk.
+
+    No part of the write is recorded. Check the disk, and open the journal again.
+    """
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(path, reason)
@@ -690,10 +765,10 @@ _CHECK_THE_SERVER: Final = "check the server, then retry"
 class JournalUnavailableError(_HandleError):
     """Raised when the PostgreSQL server cannot be reached or used. The journal reconnects on its next call.
 
-    If `may_have_committed` is true, a write was sent but not confirmed. Repeating the call with the same `op_id` or key
-    is safe. An effect never runs unless the server has confirmed the commit of its intent.
+    If the attribute `may_have_committed` is true, a write was sent but not confirmed. It is still safe to repeat the
+    call with the same ID or key. No effect runs unless the server has confirmed that its intent is stored.
 
-    Opening the source of a finished `journal move`, or the destination of an unfinished one, raises it too.
+    It is also raised if you open a journal that `journal move` has moved elsewhere, or has not finished moving here.
     """
 
     def __init__(
@@ -706,7 +781,10 @@ class JournalUnavailableError(_HandleError):
 
     @property
     def is_temporary(self) -> bool:
-        """Whether the cause can end by itself, unlike a wrong setting of the server or a move."""
+        """Whether retrying later may help, as after a lost connection.
+
+        It is false if someone has to act first, for example because a server setting is wrong or the journal was moved.
+        """
         return self.advice == _CHECK_THE_SERVER
 
     def __str__(self) -> str:

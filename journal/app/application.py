@@ -69,21 +69,26 @@ class _HandlerDecorator(Protocol):
 
 
 class App:
-    """A service's durable handlers, effects and steps.
+    """The central object of a service: it declares handlers, effects and steps, and runs their jobs.
+
+    Create one at module level, as in `app = App("shop.journal")`, and decorate your functions with `@app.handler`,
+    `@app.effect` and `@app.step`. Run the jobs with `app.worker()` or `app.recover()`.
 
     Creating an app and decorating functions do no I/O. The journal opens on first use, and again in a forked child or
     after `close`. Durations are seconds or `timedelta`.
 
     Args:
-        location: The journal's location, as for `journal.open`.
+        location: Where the journal is stored: a directory, a `postgresql://` URL, or ":memory:" for one that is not
+            durable.
         concurrency: The number of jobs that each worker runs at once.
         grace: How long a request can take to reach the provider after its sender has crashed or timed out. A
             `reconcile` lookup that finds nothing is trusted only after this time. Each effect can override it.
         retention: How long to keep a finished job, or an effect that was called outside a job. A worker or `recover`
-            then deletes it. Its ID and its keys remain, so that they do not run again. By default, nothing is deleted.
-        forget_after: How long to remember the ID and the keys of a finished job. After that, they can run again. It
-            must be at least `retention`, and longer than every duration given as `idempotent`. By default, they are
-            kept forever.
+            then deletes its data, but remembers its ID and keys so that it does not run again. By default, nothing is
+            deleted.
+        forget_after: How long to remember the ID and the keys of a finished job. After that, the same ID can run again.
+            It must be at least `retention`, and longer than every duration given as `idempotent`. By default, they are
+            remembered forever.
         **options: The other options of `journal.open`.
     """
 
@@ -122,7 +127,9 @@ class App:
         return self._sessions.get().journal
 
     def close(self) -> None:
-        """Stop this process's workers, wait for running effects and close the journal.
+        """Stop the app's workers in this process, wait for running effects to finish, and close the journal.
+
+        The app opens the journal again if you use it afterwards.
 
         Raises:
             RuntimeError: Closing would deadlock, because it was called from a job, an effect, a worker's event loop, or
@@ -132,18 +139,22 @@ class App:
         self._sessions.close()
 
     async def close_async(self) -> None:
-        """Act like `close` without blocking the event loop."""
+        """Stop the app's workers in this process, wait for running effects to finish, and close the journal.
+
+        This is the async form of `close`, and does not block the event loop.
+        """
         await in_thread(self.close)
 
     @contextlib.contextmanager
     def override(self, location: str | os.PathLike[str], *, replay: bool = False, **options: Any) -> Iterator[Self]:
-        """Point the app at another journal for the duration of a `with` block, as in a test.
+        """Make the app use another journal inside a `with` block, for example an empty one in a test.
 
-        You can also replace options such as `clock` or `concurrency`. Entering the block closes the app's
-        current journal, and leaving it closes the other one.
+        Write `with app.override(tmp_path / "test.journal"):`. Keyword arguments replace other options of the app, such
+        as `clock` or `concurrency`. Entering the block closes the app's usual journal, and leaving it closes the
+        temporary one.
 
-        With `replay=True`, each handler runs once more before its job completes. A handler that would take another path
-        after a crash is then parked at once, so that the test finds the mistake.
+        With `replay=True`, each handler is run a second time before its job completes, as if after a crash. If that run
+        takes another path, the job is parked, so that the test finds the mistake.
         """
         original, replays = (self._location, self._concurrency, self._options), self._registry.replays
         check_bool(replay, "replay")
@@ -160,19 +171,21 @@ class App:
     # Declarations
 
     def limit(self, name: str, *, concurrency: int | None = None, rate: tuple[int, Duration] | None = None) -> Limit:
-        """Declare a limit on how many calls run at once or start per period, across all processes.
+        """Declare a limit on how many calls may run at once, or start in a period, across all processes.
 
-        Pass the result as `limit=` to effects and steps, or to handlers. On an effect or step, it counts each attempt
-        and each `reconcile` lookup. On a handler, it counts each run of the function, including replays. A job that is
-        waiting does not count.
+        For example, `bank = app.limit("bank", rate=(20, 1))` allows 20 calls a second. Apply it with
+        `@app.effect(limit=bank)`, or in the same way to a step or handler. A job that reaches the limit waits.
+
+        On an effect or step, each attempt and each `reconcile` lookup counts as a call. On a handler, each run of the
+        function counts, including replays, but a job that is waiting does not.
 
         Args:
             name: Unique among limits. Processes that use the same name share the counts.
             concurrency: The most calls that may run at once.
-            rate: `(n, period)` allows `n` starts in any `period`.
+            rate: `(n, period)` allows `n` calls to start in any `period`, which is in seconds or a `timedelta`.
 
         Raises:
-            ValueError: There is no bound, a bound is less than 1, or the name is taken.
+            ValueError: Neither `concurrency` nor `rate` is given, a count is less than 1, or the name is taken.
         """
         limit = Limit(name, concurrency, rate)
         self._registry.add_limit(limit)
@@ -216,35 +229,47 @@ class App:
         limit: Limits = None,
         exclude: Collection[str] = (),
     ) -> Any:
-        """Declare a function that acts on another system. It runs at most once per key, unless it is idempotent.
+        """Declare a function that acts on another system (the provider), such as one that charges a card.
+
+        Use it as `@app.effect` or `@app.effect(...)`, and call the function as usual. The journal records each call and
+        its result, so a repeated call returns that result instead of acting again. An attempt that a crash interrupted
+        is not repeated, unless you declare with `idempotent` or `Effect.reconcile` when that is safe.
+
+        All arguments are optional. Durations are seconds or `timedelta`.
 
         Args:
             function: The function, if the decorator is used without options.
-            name: Unique among effects and steps; the function's name by default. A changed name is a new effect.
+            name: The name under which calls are stored; the function's name by default. It must be unique among effects
+                and steps. If you rename the function, pass the old name, or its earlier calls are not recognized.
             key: A function that decides which calls are the same effect, such as `lambda order: order.id`. It takes any
                 of the effect's arguments by name, and returns a string, an integer, a `UUID` or a tuple of them.
-                Without it, each job can call the effect once. The stored key is `(name, *parts)`, or
-                `(handler, epoch, id, name)` without `key`. The `epoch` is 1 unless you have used `Journal.reset`.
-            scope: With "journal", all jobs and direct calls that use a key share one effect. With "job", which requires
-                `key`, the key is `(handler, epoch, id, name, *parts)`. Use that to call an effect in a loop.
-            idempotent: `True` if a failed or interrupted attempt is safe to repeat. A duration allows repeats for that
-                long after the first attempt.
-            retry: The retry schedule for the function and its `reconcile` lookup. A call outside a job makes only one
-                attempt.
+                Without it, each job can call the effect once. The full key that `journal` commands show is
+                `(name, *parts)`, or `(handler, 1, job_id, name)` without `key`. The 1 increases if you use
+                `Journal.reset`.
+            scope: With "journal", the effect runs once per key across all jobs. With "job", it runs once per key in
+                each job, which suits a call in a loop. "job" requires `key`, and the full key is then
+                `(handler, 1, job_id, name, *parts)`.
+            idempotent: `True` if a failed or interrupted attempt is safe to repeat, because the provider ignores
+                duplicates. Pass a duration if that holds only for so long after the first attempt.
+            retry: How often and how soon the function and its `reconcile` lookup are retried. A call outside a job
+                makes only one attempt.
             not_performed: Exception types that prove that nothing happened, so that the effect may run again.
             permanent: Exception types that are final, such as a declined card. The call raises `EffectFailedError`, and
                 does so again each time the handler is replayed.
-            on_uncertain: The action if the outcome is uncertain. "park" parks the job, "raise" raises
+            on_uncertain: What to do if it is unknown whether the effect happened. "park" parks the job, "raise" raises
                 `EffectUncertainError`, and "continue" returns `None`. Outside a job, "park" raises too.
-            on_exhausted: The action if all attempts have failed and the effect certainly did not happen. "park" parks
+            on_exhausted: What to do if all attempts have failed and the effect certainly did not happen. "park" parks
                 the job, and "raise" raises `EffectFailedError`, so that the handler can do something else.
-            grace: Overrides the app's `grace` for this effect.
-            run_timeout: Overrides the app's `run_timeout` for this effect. In a job, an idempotent `async def` is
-                cancelled and retried after this time. Any other effect is never interrupted. See `Journal.effect`.
-            limit: One result of `App.limit` or `Limit.by`, or a list of them. All are taken together.
-            exclude: Arguments that are neither stored nor compared between calls, such as clients and secrets. If any
-                other argument differs between calls for a key, the later call raises `EffectConflictError`. An excluded
-                `str` of 8 or more characters is also masked in stored and logged error text.
+            grace: How long a request can take to reach the provider after a crash or timeout. A lookup that finds
+                nothing is trusted only after this time. The default is the app's `grace`.
+            run_timeout: Your promise that the function sends its request within this time, or never. In a job, an
+                idempotent `async def` is cancelled and retried after this time. Any other effect is never interrupted.
+                The default is the app's `run_timeout`.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. A call starts only when all of them have
+                room.
+            exclude: The names of arguments that must not be stored, such as clients and secrets. All other arguments
+                are stored, and a later call with the same key but other values raises `EffectConflictError`. An
+                excluded `str` of 8 or more characters is also masked in stored and logged error text.
 
         Raises:
             TypeError: An annotation cannot be stored, or `key` or `exclude` names an unknown argument.
@@ -306,10 +331,12 @@ class App:
     ) -> Any:
         """Declare a function whose result is recorded, so that a replay of the job gets the same result.
 
-        Use it for anything that can vary, such as the time, a random ID, a query or a model call. A crash can repeat a
-        step, so it must not change other systems. In a job, any exception from it is retried, unless it is `permanent`.
+        Use it as `@app.step` for anything that can vary, such as the time, a random ID, a query or a model call. A
+        crash can repeat a step, so it must not change other systems; use `effect` for that. In a job, a step that
+        raises is retried, unless the exception's type is listed in `permanent`.
 
-        The options are those of `effect`, except that `run_timeout` does not default to the app's.
+        Without `key`, each job can call the step once. The options are those of `effect`, except that `run_timeout`
+        does not default to the app's.
         """
         options = {
             "retry": check_retry(retry),
@@ -368,30 +395,32 @@ class App:
     ) -> Any:
         """Declare a function that runs once for each value that is submitted to it. That run is a job.
 
+        Use it as `@app.handler` on a function with one argument, and create a job with
+        `function.submit(value, id=...)`. The submitted value is also called an operation. All options are optional.
+
         After a crash, retry or wait, the function runs again from the top. Effects, steps and waits that have finished
         then return their recorded results at once. All other code must be safe to repeat.
 
-        A submitted value is called an operation, and is stored in a stream: a named list of operations.
-
         Args:
-            stream: The stream to read. Its operations are decoded as the annotation of the function's argument. If
-                several handlers share a stream, each gets a job for each operation. By default, the stream has the
-                handler's name.
+            stream: The name under which the submitted values are stored; the handler's name by default. If several
+                handlers have the same stream, each gets a job for each value.
             name: Unique among handlers; the function's name by default. Under a new name, the handler no longer has
                 its old jobs or knows their IDs, so pass the old name when you rename the function.
-            start: Whether a new handler also handles the operations that its stream already has ("beginning"), or only
-                later ones ("end"). It requires `name`. If the stream has operations and `start` is missing, the app's
-                next use raises `ValueError`.
-            ordered_by: A function of the operation. Jobs for which it returns equal values run one at a time, in the
-                order of their submission.
-            debounce: A quiet period, or `(quiet, maximum)`; requires `ordered_by`. A job waits for the quiet period,
-                and is cancelled if a later operation with the same value arrives before it starts. `maximum` bounds
-                the wait, counted from the first job that was replaced.
-            priority: A function of the operation. Jobs with higher values start first; the default is 0.
-            labels: A function of the operation that returns up to eight pairs of strings, for `App.jobs`.
-            limit: One result of `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
-            retry: The schedule for exceptions from the function's own code.
-            on_diverged: The action if a replay takes another path, and so skips an effect that the job called before.
+            start: For a handler that you add to an existing stream: whether it also handles the values that are already
+                stored ("beginning"), or only later ones ("end"). It requires `name`. If the stream has values and
+                `start` is missing, the app's next use raises `ValueError`.
+            ordered_by: A function of the submitted value, such as `lambda order: order.customer`. Jobs for which it
+                returns equal results run one at a time, in the order of their submission.
+            debounce: Run only the last of a burst of jobs with the same `ordered_by` result. Each job waits for this
+                duration, and is cancelled if a newer one arrives before it starts. With `(duration, maximum)`, the
+                waiting ends at most `maximum` after the first job of the burst.
+            priority: A function of the submitted value that returns an integer. Jobs with higher numbers start first.
+                The default is 0.
+            labels: A function of the submitted value that returns a dict of up to eight strings, such as
+                `{"customer": "ann"}`. You can search for them with `App.jobs`.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
+            retry: How often and how soon the job is retried if the function's own code raises.
+            on_diverged: What to do if a replay takes another path, and so skips an effect that the job called before.
                 "park" parks the job before it starts a new effect. "continue" only logs `effect_not_replayed`.
 
         Raises:
@@ -437,28 +466,29 @@ class App:
         limit: Limits = None,
         retry: Retry = _DEFAULT_RETRY,
     ) -> _HandlerDecorator:
-        """Declare a handler that runs on a schedule, such as every night.
+        """Declare a handler that runs on a schedule, such as `@app.schedule("0 2 * * *")` for every night at 2:00.
 
-        Each scheduled time is called a tick, and gets one job however many workers there are. The function receives the
-        tick as a `datetime` in `timezone`. The job's ID is that instant in UTC, such as `2027-01-01T05:00:00Z`, and its
-        stream is `schedule/<name>`.
+        Each scheduled time gets one job, however many workers there are. The function receives that time as a
+        `datetime` in `timezone`. The job's ID is the time in UTC, such as `2027-01-01T05:00:00Z`.
 
-        A new or changed schedule starts when the new code first opens the journal for writing, for example to start a
-        worker. Earlier ticks do not run, unless a missed tick matches both the old and the new `when`. The changed
-        schedule then starts with that tick.
+        A new or changed schedule takes effect when the new code first opens the journal for writing, for example to
+        start a worker. Earlier times do not run. The exception is a missed time that matches both the old and the new
+        `when`: the changed schedule then starts with that time.
 
-        Daylight saving time follows the rules of Debian's cron. If a day repeats a fixed local time, the job runs only
-        the first time. If a day skips that time, the job runs at the end of the gap.
+        If daylight saving time repeats a fixed local time, the job runs only the first time. If it skips that time, the
+        job runs right after the gap. These are the rules of Debian's cron.
 
         Args:
-            when: A cron expression with five fields, or an interval of whole seconds that is aligned to the Unix epoch.
-            name: As for `handler`.
-            timezone: A name from the IANA time zone database.
-            missed: What to do with ticks that passed while no worker ran, the handler was paused, or `overlap` held them
-                back. "latest" runs only the last one, and "all" runs each.
-            overlap: Whether a tick may start while an earlier job of the schedule is unfinished and not parked.
-            limit: As for `handler`.
-            retry: As for `handler`.
+            when: A cron expression with five fields, or an interval in whole seconds or as a `timedelta`. Intervals are
+                counted from the Unix epoch, so 3600 means on every full hour in UTC.
+            name: Unique among handlers; the function's name by default. The jobs are stored in the stream
+                `schedule/<name>`.
+            timezone: The time zone of the cron expression, such as "Europe/Berlin".
+            missed: What to do with times that passed while no worker ran, the handler was paused, or `overlap` held
+                them back. "latest" runs only the last one, and "all" runs each.
+            overlap: Whether a new job may start while an earlier one is unfinished. A parked job never holds it back.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
+            retry: How often and how soon a job is retried if the function's own code raises.
 
         Raises:
             ValueError: The expression is invalid or never matches, the time zone is unknown, or the name is taken.
@@ -489,34 +519,38 @@ class App:
         return Handler(self._sessions, function, stream)
 
     def around_job(self, hook: Hook) -> Hook:
-        """Register a context manager that wraps each run of a handler, for example to set up logging.
+        """Register a context manager that wraps each run of every handler, for example to add the job's ID to logs.
 
-        `hook` takes a `JobInfo` and returns the context manager. It is entered for each replay too, in the handler's
-        thread or task. It sees the handler's exceptions but cannot suppress them. If the job stops to wait, it exits
-        normally. An exception from the context manager is treated as if the handler had raised it.
+        `hook` takes the job's `JobInfo` and returns the context manager. For example, put `@app.around_job` above a
+        `@contextlib.contextmanager` function. It is entered in the handler's thread or task, and again for each replay.
+
+        The context manager sees the handler's exceptions but cannot suppress them. If the job stops to wait, it exits
+        normally. An exception that it raises is treated as if the handler had raised it.
         """
         check_function(hook, "hook", ("job",))
         self._registry.job_hooks.append(hook)
         return hook
 
     def around_lookup(self, hook: LookupHook) -> LookupHook:
-        """Register a context manager for `reconcile` lookups outside jobs, for example to close database connections.
+        """Register a context manager that wraps the `reconcile` lookups that a worker makes outside any job.
 
-        A worker looks up an interrupted effect by itself if no job will call it again. `around_job` does not cover that
-        lookup, but this hook does. It also covers an effect that a worker sends again at an operator's request.
+        Use it for the same setup and cleanup as `around_job`, such as closing database connections. A worker makes such
+        a lookup if an effect was interrupted and no job will call it again, for example because the job was cancelled.
+        The hook also wraps an effect that a worker sends again at an operator's request.
 
-        `hook` takes no arguments and returns the context manager. That runs in the lookup's thread or task, and does
-        not see the lookup's exceptions.
+        `hook` takes no arguments and returns the context manager. That is entered in the lookup's thread or task, and
+        does not see the lookup's exceptions.
         """
         check_function(hook, "hook", ())
         self._registry.lookup_hooks.append(hook)
         return hook
 
     def on_error(self, hook: ErrorHook) -> ErrorHook:
-        """Register a function for an error tracker, such as Sentry.
+        """Register a function that is told about each failure, for example to report it to Sentry.
 
-        It is called as `hook(exception, job)` for each failed attempt of a handler, effect, step or lookup. `job` is
-        the `JobInfo`, or `None` outside a job. An exception from the function is only logged.
+        Use it as `@app.on_error` on a function with the parameters `(exception, job)`. It is called for each failed
+        attempt of a handler, effect, step or `reconcile` lookup. `job` is the `JobInfo`, or `None` outside a job. If
+        the function itself raises, that is only logged.
         """
         check_function(hook, "hook", ("exception", "job"))
         self._registry.error_hooks.append(hook)
@@ -525,79 +559,118 @@ class App:
     # Inside a job
 
     def current_job(self) -> JobInfo | None:
-        """Return the calling handler's job. Return `None` outside a job, and inside an effect, step or lookup."""
+        """Return the state of the job whose handler is calling, for example to read the job's ID.
+
+        The result is `None` outside a handler, and also inside an effect, step or `reconcile` lookup.
+        """
         job = scope.job_scope(self._sessions)
         return info_of(job.execution.claim) if job else None
 
     def sleep(self, name: str, duration: Duration | datetime) -> None:
-        """Suspend the current job for a duration, or until a `datetime` with a time zone, without holding a thread.
+        """Pause the current job for a while, without holding a thread. The pause survives restarts.
 
-        The wake-up time is recorded at the first call, and does not change when the handler is replayed. A name may be
-        used again, as in a loop.
+        Call it in a handler, as in `app.sleep("before-reminder", timedelta(days=3))`. `duration` is in seconds or a
+        `timedelta`, or is a `datetime` with a time zone at which to continue.
+
+        `name` identifies this sleep within the job, so that a replay keeps the original wake-up time. You can use a
+        name again, as in a loop.
 
         Raises:
             ValueError: The duration is negative, or the `datetime` has no time zone.
-            RuntimeError: There is no current job, or another wait with this name is in progress.
+            RuntimeError: It was called outside a handler, or another wait with this name is in progress.
         """
         self._wait("sleep", waits.sleep, name, duration)
 
     def sleep_async(self, name: str, duration: Duration | datetime) -> Coroutine[Any, Any, None]:
-        """Act like `sleep` in an async handler. Only the calling task waits."""
+        """Pause the current job for a while, from an `async def` handler. The pause survives restarts.
+
+        Write `await app.sleep_async("before-reminder", timedelta(days=3))`. The handler's other tasks continue
+        meanwhile. This is the async form of `sleep`, which has the details.
+        """
         return self._wait_async("sleep_async", waits.sleep, name, duration)
 
     def wait_for(self, name: str, *, timeout: Timeout = None, returns: Any = None, default: Any = ...) -> Any:
-        """Suspend the current job until `Job.deliver` sends it a value under `name`, and return the value.
+        """Pause the current job until `Job.deliver` sends it a value under `name`, and return that value.
 
-        Use it to wait for an approval or a webhook. The job holds no thread meanwhile. Each call takes the next value
-        of that name. If `timeout` passes first, the call returns `default`.
+        Call it in a handler to wait for an approval or a webhook. The job holds no thread meanwhile. A value that was
+        delivered before the call counts too, and each call takes the next value of that name.
 
-        Pass a type as `returns` to convert the value. A value that does not fit is recorded as rejected, and the wait
-        goes on.
+        Args:
+            name: The name that the sender passes to `Job.deliver`.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
+            returns: A type to which the value is converted. A value that does not fit is rejected, and the wait goes
+                on.
+            default: The value to return if the timeout passes.
 
         Raises:
-            WaitTimeoutError: The timeout expired and there is no default.
-            RuntimeError: There is no current job, or another wait with this name is in progress.
+            WaitTimeoutError: The timeout passed and there is no `default`.
+            RuntimeError: It was called outside a handler, or another wait with this name is in progress.
         """
         return self._wait("wait_for", waits.wait_for, name, timeout, returns, default)
 
     def wait_for_async(
         self, name: str, *, timeout: Timeout = None, returns: Any = None, default: Any = ...
     ) -> Coroutine[Any, Any, Any]:
-        """Act like `wait_for` in an async handler."""
+        """Pause the current job until `Job.deliver` sends it a value under `name`, and return that value.
+
+        Await it in an `async def` handler. If `timeout` passes first, it returns `default`, or raises
+        `WaitTimeoutError` if there is none. This is the async form of `wait_for`, which has the details.
+        """
         coroutine = self._wait_async("wait_for_async", waits.wait_for, name, timeout, returns, default)
         return scope.PendingAnswer("wait_for_async", coroutine)
 
     def wait_any(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Any:
-        """Suspend the current job until the first of several messages or jobs is ready, and return which one.
+        """Pause the current job until one of several messages arrives or one of several jobs finishes.
 
-        Each of `sources` is a message name or a `Job`. A name is ready if `Job.deliver` has sent a value that no wait
-        has taken yet. A job is ready once it has completed or was cancelled. Afterwards, read the value with `wait_for`
-        or `Job.result`.
+        For example, `app.wait_any("decision", ["approve", "reject"])` returns "approve" or "reject". The result is the
+        item of `sources` that was ready first, or `None` if the timeout passed. A replay gets the same result.
+        Afterwards, read the message with `wait_for`, or the job's return value with `Job.result`.
 
-        If `timeout` passes first, the result is `None`. A replay gets the same result. `name` identifies this wait.
+        Args:
+            name: A name of your choice that identifies this wait within the job.
+            sources: Message names and `Job` objects. A name is ready if `Job.deliver` has sent a value that `wait_for`
+                has not taken yet. A job is ready once it has completed or was cancelled.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
 
         Raises:
-            ValueError: There are no sources.
-            RuntimeError: There is no current job, or another wait with this name is in progress.
+            ValueError: `sources` is empty.
+            RuntimeError: It was called outside a handler, or another wait with this name is in progress.
         """
         return self._wait("wait_any", self._wait_for_any, name, _listed(sources), timeout)
 
     def wait_any_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, Any]:
-        """Act like `wait_any` in an async handler."""
+        """Pause the current job until one of several messages arrives or one of several jobs finishes.
+
+        Await it in an `async def` handler. `sources` are message names and `Job` objects. The result is the one that
+        was ready first, or `None` if `timeout` passed. This is the async form of `wait_any`, which has the details.
+        """
         coroutine = self._wait_async("wait_any_async", self._wait_for_any, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_any_async", coroutine)
 
     def wait_all(self, name: str, sources: Sources, *, timeout: Timeout = None) -> list[Any]:
-        """Suspend the current job until all the given messages and jobs are ready, and return them as a list.
+        """Pause the current job until all the given jobs have finished and all the given messages have arrived.
 
-        The arguments are those of `wait_any`. The job is woken once, however many sources there are. The list is in the
-        given order. If `timeout` passes first, it has only the sources that are ready.
+        Use it to wait for child jobs, as in `app.wait_all("resized", jobs)`. The result lists the items of `sources`
+        that are ready, in the given order. That is all of them, unless the timeout passed. Afterwards, read each job's
+        return value with `Job.result`, and each message with `wait_for`.
+
+        The job is woken only once, however many sources there are.
+
+        Args:
+            name: A name of your choice that identifies this wait within the job.
+            sources: `Job` objects, and names of messages from `Job.deliver`. A cancelled job counts as finished.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
         """
         ready: list[Any] = self._wait("wait_all", self._wait_for_sources, name, _listed(sources), timeout)
         return ready
 
     def wait_all_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, list[Any]]:
-        """Act like `wait_all` in an async handler."""
+        """Pause the current job until all the given jobs have finished and all the given messages have arrived.
+
+        Await it in an `async def` handler. `sources` are `Job` objects and message names. The result lists those that
+        are ready, which is all of them unless `timeout` passed. This is the async form of `wait_all`, which has the
+        details.
+        """
         coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_all_async", coroutine)
 
@@ -621,24 +694,28 @@ class App:
         return [sources[index] for index in indexes]
 
     def patched(self, name: str) -> bool:
-        """Return `False` in a job that older code took past this point, and `True` in all others.
+        """Let a changed handler run its new code for new jobs, and its old code for jobs that are already under way.
 
-        Use it to change a handler while it has unfinished jobs, so that those jobs keep their old path. Write
-        `if app.patched("receipt"):` around a call that you add, and `if not app.patched("no-fax"):` around one that you
-        remove. `name` identifies the change. A job gets the same answer in every replay.
+        Write `if app.patched("receipt"):` around a call that you add, and `if not app.patched("no-fax"):` around one
+        that you remove. `name` is a name of your choice for the change.
 
-        A job counts as past this point if it has already called an effect, step or wait that comes later.
+        The result is `False` if the job had already passed this point under the old code, which means that it has
+        called a later effect, step or wait. Otherwise it is `True`. A job gets the same answer in every replay.
 
         Raises:
-            RuntimeError: There is no current job.
+            RuntimeError: It was called outside a handler.
         """
         answer: bool = self._wait("patched", waits.patched, name)
         return answer
 
     def patched_async(self, name: str) -> Coroutine[Any, Any, bool]:
-        """Act like `patched` in an async handler.
+        """Let a changed handler run its new code for new jobs, and its old code for jobs that are already under way.
 
-        If the handler has other tasks, this first lets them replay the calls that they made before.
+        In an `async def` handler, write `if await app.patched_async("receipt"):` around a call that you add. The result
+        is `False` if the job had already passed this point under the old code, and otherwise `True`.
+
+        This is the async form of `patched`. If the handler has other tasks, it first lets them replay their earlier
+        calls.
         """
         return scope.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
 
@@ -660,15 +737,17 @@ class App:
         labels: Mapping[str, str] | None = None,
         parent: Job[Any] | tuple[str, str] | None = None,
     ) -> Iterator[JobInfo]:
-        """Iterate over the jobs that match all filters, oldest first.
+        """Yield the state of each job that matches all the given filters, oldest first.
+
+        For example, `app.jobs(status="parked")` yields the jobs that need an operator.
 
         A job whose status changes meanwhile may be missed or appear twice.
 
         Args:
             handler: A handler or its name.
-            status: A value of `JobInfo.status`.
-            labels: Labels that a job must all have. The search uses an index.
-            parent: The job that submitted them, or its `(handler, id)`. The search uses an index.
+            status: "pending", "running", "waiting", "parked", "completed" or "cancelled".
+            labels: Labels that a job must all have, from the handler's `labels` option. The search uses an index.
+            parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`. The search uses an index.
 
         Raises:
             ValueError: The status is unknown.
@@ -698,20 +777,25 @@ class App:
         labels: Mapping[str, str] | None = None,
         parent: Job[Any] | tuple[str, str] | None = None,
     ) -> AsyncIterator[JobInfo]:
-        """Act like `jobs` without blocking the event loop."""
+        """Yield the state of each job that matches all the given filters, oldest first.
+
+        Write `async for job in app.jobs_async(status="parked"):`. This is the async form of `jobs`, which describes the
+        filters.
+        """
         jobs = await in_thread(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
         while page := await in_thread(lambda: list(islice(jobs, PAGE_RECORDS))):
             for job in page:
                 yield job
 
     def check(self, *, progress: Callable[[int, int], object] | None = None) -> Iterator[Finding]:
-        """Test whether the unfinished jobs can continue with this code, and yield a `Finding` for each problem.
+        """Test whether the unfinished jobs can continue with the current code, and yield a `Finding` for each problem.
 
-        Call it before you deploy. It reports each job that would be parked or would raise, and each handler that the
-        journal knows but the code lacks.
+        Call it with the new code before you deploy. It reports each job that would be parked or would raise, and each
+        handler that the journal knows but the code lacks.
 
-        Each job is replayed as far as it had got. No effect, step or lookup runs, and nothing is written, but the
-        handlers' other code does run. `progress` is called with the number of jobs checked so far and their total.
+        Each job is replayed up to the point that it had reached. No effect, step or lookup runs, and nothing is
+        written, but the handlers' other code does run. `progress` is called with the number of jobs checked so far and
+        their total.
         """
         scope.reject_in_job(self._sessions, "check()")
         with self._without_writing():
@@ -724,40 +808,51 @@ class App:
         return self.override(self._location, readonly=True)
 
     async def check_async(self, *, progress: Callable[[int, int], object] | None = None) -> AsyncIterator[Finding]:
-        """Act like `check` without blocking the event loop."""
+        """Test whether the unfinished jobs can continue with the current code, and yield a `Finding` for each problem.
+
+        Call it with the new code before you deploy, using `async for`. No effect runs and nothing is written. This is
+        the async form of `check`, which has the details.
+        """
         for finding in await in_thread(partial(self.check, progress=progress)):
             yield finding
 
     def audit(self, since: datetime | Duration, until: datetime | Duration | None = None) -> Iterator[Finding]:
         """Compare the journal with the providers' own records of a period, and yield a `Finding` for each difference.
 
-        First register a function that lists those records, with `Effect.audit`. The `kind` of a finding is one of
-        these:
+        Use it to detect, for example, a charge that the bank made twice. First give each effect that you want to check
+        a function that lists its provider's records, with `Effect.audit`. A finding's `kind` is one of these:
 
-        - `missing`: The journal says that the effect happened, but the provider has no record of it.
-        - `duplicated`: The provider has several records of it.
-        - `unknown`: The provider has a record that the journal did not send.
+        - `missing`: The journal has recorded that the effect happened, but the provider has no record of it.
+        - `duplicated`: The provider has several records of the effect.
+        - `unknown`: The provider has a record that matches no effect in the journal.
         - `found`: The effect is uncertain, failed or interrupted, but the provider has a record of it.
 
-        Attempts within the app's `grace` of either end of the period are ignored, so let consecutive periods overlap.
-        If the app has a `retention`, the audit starts no earlier than `grace` into the retention period.
+        Effects near either end of the period are ignored, because their requests may have been on the way. The margin
+        is the app's `grace`, so let consecutive periods overlap. The same margin applies after the oldest time that the
+        app's `retention` keeps.
 
-        Nothing is written. The call reads all calls in the journal, and keeps the providers' records of the period in
+        Nothing is written. The call reads every recorded call in the journal, and holds the providers' records in
         memory.
 
         Args:
-            since: A `datetime` with a time zone, or a duration before now.
-            until: The same. The default is now.
+            since: The start of the period: a `datetime` with a time zone, or how long ago, in seconds or as a
+                `timedelta`.
+            until: The end of the period, in the same form. The default is now.
 
         Raises:
-            ValueError: `since` is before the app's `retention`, the period is empty, or no effect has an audit function.
+            ValueError: `since` is longer ago than the app's `retention`, the period is empty, or no effect has an audit
+                function.
         """
         return iter(self._audit(since, until, None))
 
     async def audit_async(
         self, since: datetime | Duration, until: datetime | Duration | None = None
     ) -> AsyncIterator[Finding]:
-        """Act like `audit`, but run async audit functions on the current event loop."""
+        """Compare the journal with the providers' own records of a period, and yield a `Finding` for each difference.
+
+        Use it with `async for`. The `async def` functions that you registered with `Effect.audit` run on the current
+        event loop. This is the async form of `audit`, which has the details.
+        """
         for finding in await in_thread(partial(self._audit, since, until, running_loop())):
             yield finding
 
@@ -769,21 +864,25 @@ class App:
     # Running jobs
 
     def recover(self) -> Recovered:
-        """Run all jobs that are due, new or interrupted, and then return. Use `worker` to run them continuously.
+        """Run all jobs that are new, due or interrupted, and then return counts of how they ended.
 
-        It does not wait for sleeping jobs or for other workers. It also starts scheduled jobs that are due, and looks
-        up interrupted effects that no job will call again.
+        Use it in a script or test. To run jobs continuously, use `worker`. The call does not wait for sleeping jobs or
+        for other workers, and a job's failure is recorded instead of raised. It also starts scheduled jobs that are
+        due, and looks up interrupted effects that no job will call again.
 
-        Plain handlers run in pool threads, or in the calling thread if `concurrency` is 1. Async handlers run on a
-        background event loop. A job's failure is recorded and not raised.
+        Plain handlers run in a thread pool, or in the calling thread if the app's `concurrency` is 1. `async def`
+        handlers run on a background event loop.
         """
         scope.reject_in_job(self._sessions, "recover()")
         return Dispatcher(self._sessions, self._concurrency).recover()
 
     async def recover_async(self) -> Recovered:
-        """Act like `recover`, but run async handlers on the current event loop.
+        """Run all jobs that are new, due or interrupted, and then return counts of how they ended.
 
-        Cancelling the call stops the work in the same way as leaving a `worker` block.
+        This is the async form of `recover`. It runs `async def` handlers on the current event loop.
+
+        If the call is cancelled, each job stops at its next effect, step or wait, and a later call or a worker
+        continues it.
         """
         scope.reject_in_job(self._sessions, "recover_async()")
         worker = Dispatcher(self._sessions, self._concurrency, running_loop())
@@ -801,16 +900,17 @@ class App:
         handlers: Iterable[str | Handler[Any, Any, Any]] | None = None,
         concurrency: int | None = None,
     ) -> Iterator[None]:
-        """Run jobs in the background as they become due, for the duration of a `with` block.
+        """Run jobs in the background as they become due, for the duration of a `with app.worker():` block.
 
         If the database cannot be reached, the worker logs that and keeps trying.
 
         Args:
-            shutdown_timeout: On exit, each job is suspended at its next effect, step or wait, and running effects get
-                this long to finish. After that they continue in the background, for as long as the process lives.
-            handlers: The handlers whose jobs this worker runs; all by default. It still creates the jobs of every
-                schedule, and runs `reconcile` lookups.
-            concurrency: Overrides the app's `concurrency`.
+            shutdown_timeout: How long the end of the block waits for running effects, in seconds or as a `timedelta`.
+                Each job stops at its next effect, step or wait. An effect that takes longer continues in the background
+                for as long as the process lives.
+            handlers: Run only the jobs of these handlers, given as objects or names. The worker still creates the jobs
+                of every schedule, and runs `reconcile` lookups.
+            concurrency: The number of jobs to run at once. The default is the app's `concurrency`.
 
         Raises:
             ValueError: A handler is unknown.
@@ -830,7 +930,11 @@ class App:
         handlers: Iterable[str | Handler[Any, Any, Any]] | None = None,
         concurrency: int | None = None,
     ) -> AsyncIterator[None]:
-        """Act like `worker`, but run async handlers on the current event loop."""
+        """Run jobs in the background as they become due, for the duration of an `async with` block.
+
+        This is the async form of `worker`, which describes the arguments. It runs `async def` handlers on the current
+        event loop.
+        """
         worker = self._new_worker(running_loop(), shutdown_timeout, handlers, concurrency)
         try:
             await in_thread(worker.start)

@@ -48,7 +48,11 @@ _LARGE_RESULT: Final = "_journal_large_result"
 
 
 class Effect(Protocol[P, R_co]):
-    """The type of a function that is decorated with `App.effect`."""
+    """A function that is decorated with `@app.effect`. Call it like the original function.
+
+    It also has two decorators. `reconcile` registers a lookup for interrupted calls, and `audit` registers a function
+    that lists the provider's records.
+    """
 
     __name__: str
 
@@ -56,31 +60,35 @@ class Effect(Protocol[P, R_co]):
         """Run the effect and return its result. If it has already happened, return the recorded result."""
 
     def reconcile(self, lookup: F, /) -> F:
-        """Register the function that asks the provider whether an interrupted call happened. Use it as a decorator.
+        """Register a function that asks the provider whether an interrupted call of this effect happened.
 
-        The function takes any of the effect's arguments by name, and answers in one of three ways:
+        Use it as a decorator, such as `@charge.reconcile`. The function is called instead of repeating the effect. It
+        takes any of the effect's arguments by name, and answers in one of three ways:
 
         - It returns the effect's result if the effect happened.
         - It raises `NotPerformed` if the effect did not happen, so that it runs again.
         - It returns `None` if it cannot tell, which makes the effect uncertain.
 
-        A request can arrive late, so the last two answers count only once the `grace` period has passed. Any other
-        exception means that the lookup failed.
+        A request can reach the provider late, so the last two answers count only after the effect's `grace` period,
+        which is 60 seconds by default. Any other exception means that the lookup failed.
 
         Raises:
-            TypeError: It names an unknown argument, or is `async def` although the effect is not.
+            TypeError: The function has a parameter that the effect lacks, or is `async def` although the effect is not.
             ValueError: The effect already has a lookup.
         """
 
     def audit(self, function: F, /) -> F:
-        """Register the function that lists the provider's own records for `App.audit`. Use it as a decorator.
+        """Register a function that lists what the provider really did, for `App.audit` to compare with the journal.
 
-        It is called as `function(since, until)` with two `datetime` objects in UTC, and may be `async def`. For each
-        effect that the provider performed in that time, it yields `(idempotency_key, proof)`. The key is the one that
-        the effect sent, from `current_attempt()`, or `None` if the record has none. Leave out refused requests.
+        Use it as a decorator, such as `@charge.audit`. It is called as `function(since, until)` with two `datetime`
+        objects in UTC, and may be `async def`.
+
+        It yields a pair for each request that the provider performed in that time, such as each successful charge. The
+        first item is the request's idempotency key, which the effect sent from `current_attempt()`, or `None` if it has
+        none. The second identifies the provider's record, such as the charge's ID.
 
         Raises:
-            TypeError: It does not take two arguments.
+            TypeError: The function does not take two arguments.
             ValueError: The effect already has an audit function.
         """
 

@@ -67,9 +67,12 @@ async def _act_async(sessions: Sessions, action: _Action[T]) -> T:
 
 
 class Handler(Generic[Operation, Returned, Result]):
-    """A function that is decorated with `App.handler` or `App.schedule`. Call its `submit` to create a job.
+    """A function that is decorated with `@app.handler` or `@app.schedule`.
 
-    The type parameters are the function's argument, what a plain call returns, and the job's result. The last two
+    Call `submit(value, id=...)` to create a job that runs it, and `job(id)` to find that job later. Calling the object
+    itself just calls the function, and creates no job.
+
+    The three type parameters are the function's argument, what calling it returns, and the job's result. The last two
     differ only for an `async def`, whose call returns a coroutine.
 
     Attributes:
@@ -97,27 +100,29 @@ class Handler(Generic[Operation, Returned, Result]):
     def submit(
         self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
     ) -> Job[Result]:
-        """Store a job that will call the handler with `operation`, and return it. A worker or `App.recover` runs it.
+        """Store a job that will call the handler with the value `operation`, and return that `Job`.
 
-        Submitting an equal value with the same `id` again changes nothing, so a retry is safe. If the app's `retention`
-        has deleted the job of that `id`, the methods of the returned job raise `JobNotFoundError`. If several handlers
-        share a stream, each gets its own job.
+        For example: `fulfil.submit(order, id=order.id)`. The call runs nothing; a worker or `App.recover` runs the job.
+        Submitting an equal value with the same `id` again changes nothing, so it is safe to retry the call.
 
-        A new job that a handler submits without a `connection` is a *child* of that handler's job. The submission is
-        recorded like an effect, so a replay neither repeats it nor compares the value.
+        If you call this inside another handler, without `connection`, the new job is a *child* of that handler's job. A
+        replay of that job then neither submits again nor compares the value.
+
+        If several handlers were declared with the same `stream`, each gets its own job. If the app's `retention` has
+        deleted an earlier job with this `id`, nothing runs, and the returned job's methods raise `JobNotFoundError`.
 
         Args:
             operation: The handler's argument.
             id: Identifies the job, such as an order number.
-            delay: A duration, or a `datetime` with a time zone, before which the job does not start. Only the delay of
-                the first submission counts.
-            connection: Your own PostgreSQL connection, as in `Journal.enqueue`. The job then exists only once that
-                connection's transaction commits. If the journal rejects the value at that point, the job's methods
-                raise `OperationRefusedError`.
+            delay: Do not start the job before this much time has passed, in seconds or as a `timedelta`. It can also be
+                a `datetime` with a time zone. Only the delay of the first submission counts.
+            connection: Your own psycopg, SQLAlchemy or Django connection to the journal's PostgreSQL database. The job
+                then exists only once that connection's transaction commits. If the journal rejects the value at that
+                point, the job's methods raise `OperationRefusedError`.
 
         Raises:
-            InvalidOperationError: The operation does not match the handler's annotation.
-            IdentityConflictError: The `id` belongs to a different operation.
+            InvalidOperationError: The value does not match the annotation of the handler's argument.
+            IdentityConflictError: The `id` was already used with a different value.
             ValueError: `journal retire` has removed the handler, or `delay` is negative or has no time zone.
         """
         return self._submit([(id, operation)], delay, connection)[0]
@@ -126,18 +131,30 @@ class Handler(Generic[Operation, Returned, Result]):
     async def submit_async(
         self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
     ) -> Job[Result]:
-        """Act like `submit` without blocking the event loop."""
+        """Store a job that will call the handler with the value `operation`, and return that `Job`.
+
+        For example: `await fulfil.submit_async(order, id=order.id)`. An `id` is stored only once, so it is safe to
+        retry the call. This is the async form of `submit`, which has the details.
+        """
         return (await self._submit_async([(id, operation)], delay, connection))[0]
 
     def submit_all(self, items: Iterable[tuple[str | UUID, Operation]], *, connection: Any = None) -> list[Job[Result]]:
-        """Act like `submit` for `(id, operation)` pairs, and return their jobs in order. All or none are committed."""
+        """Store several jobs in one commit, and return them in the given order. Either all or none are stored.
+
+        `items` are pairs of a job's ID and the handler's argument, as in
+        `fulfil.submit_all((order.id, order) for order in orders)`. Each pair is treated as in `submit`, which also
+        describes `connection` and the errors.
+        """
         return self._submit(items, None, connection)
 
     @scope.tracked
     async def submit_all_async(
         self, items: Iterable[tuple[str | UUID, Operation]], *, connection: Any = None
     ) -> list[Job[Result]]:
-        """Act like `submit_all` without blocking the event loop."""
+        """Store several jobs in one commit, and return them in the given order. Either all or none are stored.
+
+        `items` are pairs of a job's ID and the handler's argument. This is the async form of `submit_all`.
+        """
         return await self._submit_async(items, None, connection)
 
     def _submit(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
@@ -191,7 +208,10 @@ class Handler(Generic[Operation, Returned, Result]):
         return [self._job(op_id, None, by_id[op_id]) for op_id, _ in items]
 
     def job(self, id: str | UUID) -> Job[Result]:
-        """Return the `Job` that was submitted with this `id`, without checking that it exists."""
+        """Return the `Job` that was submitted with this `id`, so that you can inspect or control it.
+
+        This does not check that the job exists. If it does not, the job's methods raise `JobNotFoundError`.
+        """
         return self._job(check_name(id, "op_id", OP_ID_BYTES_MAX), None)
 
     def _job(self, op_id: str, epoch: int | None, outbox_id: int = 0) -> Job[Result]:
@@ -235,31 +255,37 @@ class Job(Generic[Result]):
         return f"<Job {self.id!r} of handler {self.handler!r}>"
 
     def info(self) -> JobInfo:
-        """Return the job's current state, such as its status and result.
+        """Return the job's current state, such as its status and result, without waiting for it to finish.
 
-        Do not let it decide what a handler does. The answer is not recorded, so a replay may get another one.
+        Inside a handler, do not base a decision on the answer. It is not recorded, so a replay may get a different one.
         """
         session = self._sessions.get()
         return typed_info(session.run(self._read(session)), self._function)
 
     async def info_async(self) -> JobInfo:
-        """Act like `info` without blocking the event loop."""
+        """Return the job's current state, such as its status and result, without waiting for it to finish.
+
+        This is the async form of `info`.
+        """
         session = await self._sessions.get_async()
         return typed_info(await session.run_async(self._read(session)), self._function)
 
     def result(self, timeout: Duration | None = None) -> Result:
         """Wait until a worker in any process completes the job, and return the handler's return value.
 
-        If another job's handler calls this, that job waits without holding a thread. It keeps waiting even while this
-        job is parked. It cannot pass a `timeout`; use `App.wait_any` for that.
+        `timeout` is in seconds or a `timedelta`. By default, there is no time limit.
+
+        You can also call this in another job's handler, for example to wait for a child job. The calling job then holds
+        no thread, and keeps waiting even if this job is parked. A handler cannot pass `timeout`; use `App.wait_any` for
+        that.
 
         Raises:
-            JobParkedError: The job needs an operator.
-            JobConflictError: The result was erased.
+            JobParkedError: The job is parked, so it needs an operator.
+            JobConflictError: `Admin.erase` has removed the result.
             JobCancelledError: The job was cancelled.
-            TimeoutError: `timeout` has passed, in real time. The job is not affected.
-            TypeError: A handler has passed a `timeout`.
-            RuntimeError: The caller is an effect or step of a job, or would block the event loop of a worker.
+            TimeoutError: `timeout` has passed, in real time even with a test clock. The job is not affected.
+            TypeError: `timeout` was passed inside a handler.
+            RuntimeError: It was called in a job's effect or step, or would block the event loop of a worker.
         """
         if caller := scope.job_scope(self._sessions):
             result: Result = caller.call(partial(self._wait_in_job, caller.session, timeout))
@@ -279,7 +305,11 @@ class Job(Generic[Result]):
 
     @scope.tracked
     async def result_async(self, timeout: Duration | None = None) -> Result:  # noqa: ASYNC109 - as in result
-        """Act like `result` without blocking the event loop."""
+        """Wait until a worker in any process completes the job, and return the handler's return value.
+
+        This is the async form of `result`, which lists the errors. `timeout` is in seconds or a `timedelta`, and is not
+        allowed inside a handler.
+        """
         if caller := scope.job_scope(self._sessions):
             result: Result = await caller.call_async(partial(self._wait_in_job, caller.session, timeout))
             return result
@@ -306,26 +336,29 @@ class Job(Generic[Result]):
             raise execution.park("code-changed", error) from None
 
     def deliver(self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None) -> bool:
-        """Send the job a value, such as an approval, which its `App.wait_for(name)` returns.
+        """Send the job a value, such as an approval, which its handler receives from `app.wait_for(name)`.
 
-        You can call this from any process, before or during the wait.
+        For example: `fulfil.job("o-7").deliver("approval", True)`. You can call this from any process, before or during
+        the wait.
 
-        Return `True` if the value is stored, or an equal one already was. Return `False` if the value is ignored:
+        Return `True` if the value is stored, or an equal one already was. Return `False` if the value is ignored, for
+        one of these reasons:
 
         - The job has finished.
         - A different value was already delivered with this `name` and `id`.
         - There is no `id`, and a wait of this name has already timed out.
 
-        In a handler, the answer is recorded, and a replay delivers nothing. The `id` must be the same on each replay.
+        If another handler calls this, its replays get the same answer and deliver nothing. They must pass the same
+        `id`.
 
         Args:
-            name: The name of the wait.
+            name: The name that the handler passes to `wait_for`.
             value: Plain JSON, or an instance of a class that can be stored.
             id: Identifies the value, such as the ID of a webhook's event. Values with different IDs queue up, and each
                 `wait_for` takes the next. A repeated ID adds nothing. Without an ID, only the first value of a name
                 counts, so a job that waits in a loop needs IDs.
-            connection: Makes the delivery part of this connection's transaction, as in `Handler.submit`. The call then
-                always returns `True`.
+            connection: Your own connection to the journal's PostgreSQL database. The value is then delivered only if
+                that connection's transaction commits, and the call always returns `True`.
 
         Raises:
             TypeError: The value cannot be stored.
@@ -343,7 +376,11 @@ class Job(Generic[Result]):
     async def deliver_async(
         self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None
     ) -> bool:
-        """Act like `deliver` without blocking the event loop."""
+        """Send the job a value, such as an approval, which its handler receives from `app.wait_for(name)`.
+
+        Return `False` if the value is ignored, for example because the job has finished. This is the async form of
+        `deliver`, which has the details.
+        """
         if connection is None:
             action = partial(self._deliver, name, value, id)
             if (caller := self._own_scope()) and caller.execution.endings:
@@ -372,34 +409,42 @@ class Job(Generic[Result]):
     def retry(self, *, accept_changes: bool = False) -> bool:
         """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
 
-        Its attempts are counted from zero again. This never repeats an uncertain or permanently failed effect. Use
-        `journal resolve` for those.
+        The job gets a full set of attempts again. An effect that is uncertain or has failed permanently is not
+        repeated; use `journal resolve` for that.
 
-        Pass `accept_changes=True` to let a job whose replay took another path continue on that path. Earlier effects
-        are not undone, so check that this is safe.
+        If the job was parked because a replay took another path, pass `accept_changes=True` to let it continue on the
+        new path. The effects of the old path are not undone, so check that this is safe.
         """
         return self._change("retry", partial(_retry, accept_changes))
 
     @scope.tracked
     async def retry_async(self, *, accept_changes: bool = False) -> bool:
-        """Act like `retry` without blocking the event loop."""
+        """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
+
+        This is the async form of `retry`, which describes `accept_changes`.
+        """
         return await self._change_async("retry", partial(_retry, accept_changes))
 
     def cancel(self, reason: str = "", *, children: bool = False) -> bool:
-        """Stop the job from starting any more effects. Return `False` if there was nothing to cancel.
+        """Cancel the job, so that it starts no more effects. Return `False` if there was nothing to cancel.
 
-        Nothing is undone. A running effect finishes and is recorded, and workers still look up an interrupted one.
+        Nothing is undone. An effect that is running finishes and is recorded, and workers still look up an interrupted
+        one. `reason` is your explanation, which `JobInfo.reason` then shows.
 
         With `children=True`, the jobs that this job submitted are cancelled too, and so are theirs. That works even if
         this job has finished. If the process dies before the call returns, a worker cancels the rest.
 
-        In another job's handler, the answer is recorded, and a replay cancels nothing.
+        If another handler calls this, its replays get the same answer and cancel nothing.
         """
         return self._change("cancel", partial(_cancel, reason, children))
 
     @scope.tracked
     async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
-        """Act like `cancel` without blocking the event loop."""
+        """Cancel the job, so that it starts no more effects. Return `False` if there was nothing to cancel.
+
+        Nothing is undone. With `children=True`, the jobs that it submitted are cancelled too. This is the async form of
+        `cancel`, which has the details.
+        """
         return await self._change_async("cancel", partial(_cancel, reason, children))
 
     def _change(self, kind: CallKind, change: _Change) -> bool:

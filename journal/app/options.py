@@ -19,7 +19,9 @@ from recovery.retry import Duration, Retry, to_seconds
 
 
 class Limit:
-    """A concurrency or rate limit that holds across all processes. `App.limit` creates it.
+    """A limit on how many calls may run at once or start in a period, across all processes.
+
+    Create it with `App.limit`, and pass it as `limit=` to `@app.effect`, `@app.step` or `@app.handler`.
 
     Attributes:
         name: The limit's name.
@@ -38,13 +40,17 @@ class Limit:
         return f"<Limit {self.name!r}>"
 
     def by(self, function: Callable[..., Any]) -> Self:
-        """Return a form of this limit that counts separately for each value of a function, such as each customer.
+        """Return a form of this limit that applies separately to each customer, account or other group.
 
-        For an effect or step, the function takes any of its arguments by name, like `key=`. For a handler, it takes the
-        submitted value. Equal results share a count, also between different functions.
+        For example, `limit=bank.by(lambda order: order.customer)` gives each customer the full limit. `function`
+        returns the group of a call. Calls with equal results share a count, even if they are calls of different
+        effects.
+
+        For an effect or step, `function` takes any of its arguments by name. For a handler, it takes the submitted
+        value.
 
         Raises:
-            TypeError: `function` is not a plain function.
+            TypeError: `function` is not callable, or is `async def`.
             ValueError: This limit is already the result of `by`.
         """
         if not callable(cast("object", function)) or is_async(function):

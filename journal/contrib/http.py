@@ -1,4 +1,7 @@
-"""Sends an effect's HTTP request with httpx, and tells refusals from unknown outcomes. Requires the `http` extra."""
+"""Send an effect's HTTP request with httpx, so that the journal knows when a failed request is safe to repeat.
+
+Requires the `http` extra.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +34,10 @@ _BODY_CHARS_MAX: Final = 200
 
 
 class Rejected(httpx.HTTPStatusError):
-    """Raised if the server refuses a request with a 4xx status other than 408, 409 and 429.
+    """Raised by `send` if the server refuses the request with a 4xx status other than 408, 409 and 429.
 
-    List it in the effect's `permanent` or `not_performed` option. Otherwise it counts as an unknown outcome. The
+    Tell the journal what a refusal means for your effect: `@app.effect(permanent=Rejected)` makes it final, and
+    `not_performed=Rejected` retries it. With neither, the journal assumes that the effect may have happened. The
     attribute `response` has the status and the body.
     """
 
@@ -41,20 +45,22 @@ class Rejected(httpx.HTTPStatusError):
 def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
     """Send an HTTP request from inside an effect, and return the response if its status is 2xx.
 
-    It sends a copy of `request` with the effect's `Idempotency-Key` header. Its exceptions tell the journal whether a
-    failed request is safe to repeat.
+    For example: `send(client, client.build_request("POST", url, json=body))`. It adds the effect's idempotency key as
+    the `Idempotency-Key` header, on a copy of the request. If the request fails, the exception tells the journal
+    whether it is safe to repeat, so let it propagate.
 
-    Redirects are not followed. The client's transport or authentication may send the request again only after a
-    refusal, such as a 401.
+    An effect can make only one such call. Redirects are not followed. The client may resend the request by itself only
+    after a refusal, such as a 401.
 
     Raises:
-        NotPerformed: No connection could be made. This needs httpx's own transport, which may be wrapped by another.
-            Also raised, and parks the job, if the request has an `Idempotency-Key` of its own.
+        NotPerformed: No connection could be made, so nothing was sent. This is detected only with httpx's own
+            transport, or one that wraps it. Also raised, and parks the job, if the request has its own
+            `Idempotency-Key`.
         RetryAfter: The status is 429. The delay is that of the `Retry-After` header, or five seconds.
         Rejected: The status is any other 4xx, except 408 and 409.
         httpx.HTTPError: The outcome is unknown, as after a timeout, a broken connection or any other status.
-        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt. Also raised
-            to stop the client from repeating a request that may have been performed.
+        RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
+            `sql.once`. Also raised to stop the client from resending a request that may have been performed.
     """
     exchange = _Exchange("http.send", client, httpx.Client, request)
     exchange.request.extensions["trace"] = exchange.trace
@@ -64,7 +70,11 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
 
 
 async def send_async(client: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
-    """Act like `send` with an `httpx.AsyncClient`."""
+    """Send an HTTP request from inside an `async def` effect, and return the response if its status is 2xx.
+
+    It adds the effect's idempotency key as the `Idempotency-Key` header. If the request fails, the exception tells the
+    journal whether it is safe to repeat. This is the async form of `send`, which lists the errors.
+    """
     exchange = _Exchange("http.send_async", client, httpx.AsyncClient, request)
     exchange.request.extensions["trace"] = exchange.trace_async
     with exchange.explaining_errors():

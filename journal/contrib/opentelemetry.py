@@ -1,6 +1,7 @@
-"""OpenTelemetry spans and metrics for effects. Requires the `opentelemetry` extra.
+"""OpenTelemetry spans and metrics for effects and jobs. Requires the `opentelemetry` extra.
 
-The journal logs each outcome in the caller's context. The span is created then and backdated by the call's duration.
+The spans of effects are made from the journal's log events. Each is created when its call ends, with the start time set
+back by the call's duration.
 """
 
 from __future__ import annotations
@@ -53,11 +54,15 @@ Source: OpenTelemetry's semantic conventions for generative AI, `gen_ai.client.o
 
 
 class OpenTelemetryLogger:
-    """A logger that records spans and metrics: `journal.open(path, logger=OpenTelemetryLogger())`.
+    """A logger that turns the journal's log events into OpenTelemetry spans and metrics.
 
-    Each call to `run` or `reconcile` becomes a `journal.effect` span in the caller's trace. The metrics are the histogram
-    `journal.effect.duration`, in seconds, and the counter `journal.effect.outcomes`. Their `journal.effect.outcome`
-    attribute is `accepted`, `uncertain`, `failed` or `unresolved`. The counter also has `reused`.
+    Pass it as the `logger` option, as in `App("shop.journal", logger=OpenTelemetryLogger())`. Each attempt of an effect
+    and each `reconcile` lookup then becomes a `journal.effect` span in the caller's trace. To trace whole jobs too,
+    call `trace_jobs`.
+
+    There are two metrics: the histogram `journal.effect.duration`, in seconds, and the counter
+    `journal.effect.outcomes`. Their attribute `journal.effect.outcome` is `accepted` (it happened), `uncertain`,
+    `failed` or `unresolved` (not known yet). The counter also has `reused`, for a call that returned a recorded result.
 
     Args:
         logger: A standard or structlog logger to which all events are forwarded. Defaults to the standard `journal` logger.
@@ -92,15 +97,18 @@ class OpenTelemetryLogger:
         )
 
     def trace_jobs(self, app: App, *, sample_rate: float = 1) -> None:
-        """Record one trace for each submitted job, across processes and restarts. The app must use this logger.
+        """Record one OpenTelemetry trace for each job of an app, which follows the job across processes and restarts.
 
-        The trace has a `journal.submit` span, which links to the caller's span, and a `journal.job` span for each run
-        of the handler. Handlers that share a submission share its trace. The trace has no root span, because each
-        process computes its ID from the journal.
+        Call it once at startup. The app must have been created with this object as its `logger`.
+
+        The trace has a `journal.submit` span, which links to the span of the code that submitted the job. It also has a
+        `journal.job` span for each run of the handler, but no root span. If one submission creates jobs for several
+        handlers, they share a trace.
 
         Args:
-            app: The app.
-            sample_rate: The fraction of these traces that a parent-based sampler records.
+            app: The app whose jobs to trace.
+            sample_rate: The fraction of the jobs to trace, from 0 to 1. It takes effect with a parent-based sampler,
+                which is OpenTelemetry's default.
         """
         if not 0 <= sample_rate <= 1:
             raise ValueError(f"sample_rate must be between 0 and 1, not {sample_rate!r}")
@@ -147,19 +155,31 @@ class OpenTelemetryLogger:
         ).end()
 
     def debug(self, event: str, **fields: Any) -> None:
-        """Handle an event at the DEBUG level."""
+        """Forward a DEBUG log event to the wrapped logger, and record any span or metric for it.
+
+        The journal calls this with the event's name and its details. You do not need to.
+        """
         self._handle("debug", event, fields)
 
     def info(self, event: str, **fields: Any) -> None:
-        """Handle an event at the INFO level."""
+        """Forward an INFO log event to the wrapped logger, and record any span or metric for it.
+
+        The journal calls this with the event's name and its details. You do not need to.
+        """
         self._handle("info", event, fields)
 
     def warning(self, event: str, **fields: Any) -> None:
-        """Handle an event at the WARNING level."""
+        """Forward a WARNING log event to the wrapped logger, and record any span or metric for it.
+
+        The journal calls this with the event's name and its details. You do not need to.
+        """
         self._handle("warning", event, fields)
 
     def error(self, event: str, **fields: Any) -> None:
-        """Handle an event at the ERROR level."""
+        """Forward an ERROR log event to the wrapped logger, and record any span or metric for it.
+
+        The journal calls this with the event's name and its details. You do not need to.
+        """
         self._handle("error", event, fields)
 
     def _handle(self, level: str, event: str, fields: dict[str, Any]) -> None:

@@ -67,14 +67,16 @@ _STATUS_METRICS: Final = {
 
 
 class JournalCollector(Collector):
-    """A Prometheus collector for journals: `REGISTRY.register(JournalCollector(j))`.
+    """Exports a journal's metrics to Prometheus, such as the number of parked jobs and the age of the backlog.
 
-    Register one collector per registry and pass it all journals. The `path` label identifies each journal.
-    A closed or unreadable journal reports only `journal_up 0`. Read errors are logged to the standard `journal` logger.
-    A PostgreSQL server that does not answer within 3 seconds counts as unreadable.
+    Write `REGISTRY.register(JournalCollector(app.journal))`. If you have several journals, pass them all to one
+    collector. The label `path` tells them apart.
 
-    If `Journal.stats` takes more than 0.1 seconds of CPU time, its result is cached for 100 times that duration.
-    On PostgreSQL, the elapsed time counts instead.
+    A closed or unreadable journal reports only `journal_up 0`, and so does a PostgreSQL server that does not answer
+    within 3 seconds. Read errors are logged to the standard `journal` logger.
+
+    Counting the records of a large journal is slow. If it takes more than 0.1 seconds, the counts are cached for 100
+    times as long as it took. That is measured in CPU time, or in elapsed time on PostgreSQL.
 
     Args:
         *journals: `Journal` or `AsyncJournal` instances. For an `App`, pass `app.journal`.
@@ -96,11 +98,11 @@ class JournalCollector(Collector):
             self._caches[journal.path] = _StatsCache(journal)
 
     def describe(self) -> Iterator[Metric]:
-        """Return the metrics without samples, so that the registry can detect name conflicts."""
+        """Return the metrics' names and types, without values. The registry calls this to detect name conflicts."""
         return iter(_families())
 
     def collect(self) -> Iterator[Metric]:
-        """Return the current metrics of every journal."""
+        """Return the current metrics of every journal. The Prometheus registry calls this for each scrape."""
         up, *families = _families()
         by_name = {family.name: family for family in families}
         deadline = time.monotonic() + _PROBE_SECONDS

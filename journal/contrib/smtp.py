@@ -1,4 +1,4 @@
-"""Sends an effect's email with smtplib, and tells a message that was not accepted from one that may have been."""
+"""Send an effect's email with smtplib, so that the journal knows when a failed message is safe to send again."""
 
 from __future__ import annotations
 
@@ -30,22 +30,26 @@ _platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_locks.c
 def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message) -> str:
     """Send an email to one address from inside an effect, and return its `Message-ID`.
 
-    Its exceptions tell the journal whether a failed message is safe to send again. The `Message-ID` is the same in
-    every attempt of the effect. It replaces any other in the copy that is sent.
+    For example: `send(lambda: smtplib.SMTP("localhost"), message)`. If sending fails, the exception tells the journal
+    whether it is safe to try again, so let it propagate.
+
+    The message is sent with a `Message-ID` that is the same in every attempt of the effect, in place of any that you
+    set.
 
     Args:
         connection: A function that connects, logs in if necessary, and returns the connection, which is closed
-            afterwards. It may also be an open connection, which stays open unless it breaks. An error while you open
-            that one is not known to be harmless, so list its type in `not_performed`.
+            afterwards. You can also pass an open connection, which stays open unless it breaks. If your effect opens
+            that itself, list the connection errors in the effect's `not_performed` option.
         message: A message with a `From` header, and with one address in `To`, `Cc` and `Bcc` together.
 
     Raises:
-        NotPerformed: The server refused the message, or something failed before its last line was sent. Also raised
-            for a message with several recipients, because a server can accept it for only some of them.
-        smtplib.SMTPRecipientsRefused: The server refused the recipient with a 5xx status. This error is also a
+        NotPerformed: The server refused the message, or something failed before all of it was sent. Also raised for a
+            message with several addresses, because a server can accept it for only some of them.
+        smtplib.SMTPRecipientsRefused: The server refused the address with a 5xx status. This error is also a
             `NotPerformed`, so the effect is retried unless you list it in `permanent`.
-        smtplib.SMTPException: The outcome is unknown, because the last line got no valid reply.
-        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt.
+        smtplib.SMTPException: The whole message was sent but got no valid reply, so it may or may not be delivered.
+        RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
+            `sql.once`.
     """
     attempt = use_helper("smtp.send")
     _check_connection(connection)
@@ -67,7 +71,10 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
 
 
 class RecipientRefused(NotPerformed, smtplib.SMTPRecipientsRefused):
-    """Lets an effect declare smtplib's own error as permanent."""
+    """Raised by `send` if the mail server refuses the address with a 5xx status. Nothing was sent.
+
+    To stop the effect from being retried, declare it with `permanent=smtplib.SMTPRecipientsRefused`.
+    """
 
 
 class _RefusedError(Exception):

@@ -1,4 +1,4 @@
-"""Changes the application's own database exactly once, by storing the effect's key in the same transaction.
+"""Change your own database exactly once from an effect, by storing the effect's key in the same transaction.
 
 The database may be PostgreSQL or SQLite. A connection is one of psycopg 3, sqlite3 or Django, or a SQLAlchemy
 `Connection` or `Session`. The `_async` functions take the asyncio connections of psycopg and SQLAlchemy.
@@ -46,22 +46,25 @@ _in_use: Final[dict[int, object]] = {}
 def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> T:
     """Change your own database exactly once from inside an effect, and return the result of `function`.
 
-    Declare the effect with `idempotent=True`. `function` makes its changes on `connection`, and its result is stored
-    with the effect's key in the same transaction. If a process dies or two attempts overlap, the later attempt returns
-    that result instead of calling `function`.
+    Declare the effect with `idempotent=True`, and create the table `journal_once` beforehand with `install`. `function`
+    makes its changes on `connection`. The same transaction adds a row to that table, with the effect's key and the
+    result. If the effect runs again, for example after a crash, it finds that row and returns the result without
+    calling `function`.
 
-    If the effect has begun a transaction on `connection`, the call is part of it, and the effect must commit it before
-    it returns. If no transaction is in progress, the call begins and commits one.
+    If no transaction is in progress, the call begins and commits one. If your effect has begun one on `connection`, the
+    call is part of it, and the effect must commit it before it returns.
 
     Args:
-        connection: A connection that no other thread or task is using.
+        connection: A psycopg, sqlite3, Django or SQLAlchemy connection to PostgreSQL or SQLite. No other thread or task
+            may be using it.
         function: Makes the changes. It must neither commit nor roll back. If it raises, its changes are undone.
         returns: The type of the result. By default, the result must be plain JSON.
 
     Raises:
-        RuntimeError: The caller is not an effect's function, or has already used a helper in this attempt. The attempt
-            also fails with this error if it leaves the transaction uncommitted, as it does with one that its caller began.
-            With psycopg and sqlite3, a rollback by the effect itself is not noticed.
+        RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
+            `sql.once`. The effect also fails with this error if it returns while the transaction is uncommitted, as
+            when its caller began the transaction. With psycopg and sqlite3, a rollback by the effect itself is not
+            noticed.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -78,7 +81,12 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
 
 
 async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, returns: Any = None) -> T:
-    """Act like `once` on an asyncio connection, and await the result of `function`."""
+    """Change your own database exactly once from inside an `async def` effect, and return the result of `function`.
+
+    `function` is an `async def` that makes its changes on `connection`, an asyncio connection of psycopg or SQLAlchemy.
+    If the effect runs again, it gets the stored result, and `function` is not called. This is the async form of `once`,
+    which has the details.
+    """
     call = _Call("sql.once_async", returns)
     database = adapt_async(connection)
     with _exclusively(database.identity):
@@ -92,9 +100,10 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
 
 
 def install(connection: Any) -> None:
-    """Create the table `journal_once`, which `once` needs, unless it exists. Several processes may do so at once.
+    """Create the table `journal_once` in your database, unless it exists. Call this at startup or in a migration.
 
-    Like `once`, this is part of the transaction in progress, or commits by itself if there is none.
+    `once` uses the table to remember which effects have already changed the database. Several processes may call this
+    at the same time. If `connection` is in a transaction, you must commit that. Otherwise the call commits by itself.
     """
     database = adapt(connection)
     with database.atomic():
@@ -103,7 +112,11 @@ def install(connection: Any) -> None:
 
 
 async def install_async(connection: Any) -> None:
-    """Act like `install` on an asyncio connection."""
+    """Create the table `journal_once` in your database, unless it exists. Call this at startup or in a migration.
+
+    `once_async` uses the table to remember which effects have already changed the database. This is the async form of
+    `install`, for an asyncio connection of psycopg or SQLAlchemy.
+    """
     database = adapt_async(connection)
     async with database.atomic():
         for statement in _INSTALL[database.vendor]:
@@ -111,11 +124,15 @@ async def install_async(connection: Any) -> None:
 
 
 def prune(connection: Any, before: datetime) -> int:
-    """Delete the rows that `once` inserted before a time, and return their number. It commits like `install`.
+    """Delete the rows of the table `journal_once` that are older than `before`, and return their number.
 
-    Choose a time before the start of the oldest unfinished job. An effect that is retried without its row makes its
-    change again. With `App(forget_after=...)`, delete each row before the app forgets its key. Otherwise a new effect
-    with that key finds the row and makes no change.
+    `once` adds a row for each effect, to remember that it has changed the database. **If an effect is retried after its
+    row is deleted, it makes its change again.** So choose a time before the start of the oldest unfinished job.
+
+    If the app has `forget_after`, which lets old keys be used again, delete the rows sooner than that. Otherwise a new
+    effect with an old key finds the row and makes no change.
+
+    If `connection` is in a transaction, you must commit that. Otherwise the call commits by itself.
 
     Raises:
         TypeError: `before` is not a `datetime`.
@@ -127,7 +144,11 @@ def prune(connection: Any, before: datetime) -> int:
 
 
 async def prune_async(connection: Any, before: datetime) -> int:
-    """Act like `prune` on an asyncio connection."""
+    """Delete the rows of the table `journal_once` that are older than `before`, and return their number.
+
+    `once_async` adds a row for each effect, and would repeat the change without it. So choose a time before the start
+    of the oldest unfinished job. This is the async form of `prune`, which has the details.
+    """
     database = adapt_async(connection)
     async with database.atomic():
         return len(await database.execute(_DELETE, before=_nanoseconds(before)))

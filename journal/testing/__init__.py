@@ -1,6 +1,7 @@
 """Tools for testing code that uses a journal.
 
-Start with `crash_points`. It kills your service at every crash point, restarts it, and reports duplicated and lost effects.
+`fast_forward` runs jobs without waiting for their sleeps and retries. `crash_points` kills your service at many points,
+restarts it, and reports duplicated and lost effects. `FakeRecipient` plays the provider in such tests.
 """
 
 from journal.testing.clock import ManualClock, fast_forward

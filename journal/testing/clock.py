@@ -21,7 +21,9 @@ _JUMPS_MAX: Final = 1_000
 
 
 class ManualClock:
-    """A clock for the `clock` option of `App` or `journal.open` that changes only when `advance` is called.
+    """A clock for tests that stands still until you move it, so that a test need not wait for real time to pass.
+
+    Pass it as the `clock` option of `App`, `App.override` or `journal.open`. Move it with `advance` or `fast_forward`.
 
     Args:
         now: The initial time in nanoseconds since the Unix epoch. Defaults to 2026-01-01 00:00 UTC.
@@ -40,7 +42,9 @@ class ManualClock:
         return self.now
 
     def advance(self, seconds: float | timedelta) -> None:
-        """Move the clock forward, or backward if `seconds` is negative.
+        """Move the clock forward by a number of seconds or a `timedelta`. A negative value moves it backward.
+
+        This runs no jobs. Call `app.recover()` afterwards to run those that have become due.
 
         Raises:
             ValueError: If `seconds` is neither a number nor a `timedelta`, or exceeds 292 years.
@@ -53,19 +57,21 @@ class ManualClock:
 
 
 def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | float | None = None) -> None:
-    """Run an app's jobs in a test without waiting, by moving its `ManualClock` past each wait.
+    """Run an app's jobs in a test, and skip all the time that they would spend waiting.
 
-    It calls `app.recover()` and moves the clock to the next due time, until no job is waiting for a time. This skips
-    the sleeps, delays, rate limits, retries, grace periods and timeouts of all jobs.
+    For example, a job that sleeps for three days finishes at once. The function runs the jobs that are due, moves the
+    `ManualClock` to the next time at which one is due, and repeats that until no job waits for a time. This skips
+    sleeps, delays, rate limits, retries, `grace` periods and timeouts.
 
     Args:
         app: The app, whose `clock` option must be `clock`.
         clock: The clock to move.
-        until: A `datetime` with a time zone, or a duration from now, at which the clock ends. Schedules run only if you
-            pass it.
+        until: Stop the clock at this `datetime` with a time zone, or after this many seconds or this `timedelta`.
+            Scheduled handlers run only if you pass it.
 
     Raises:
-        RuntimeError: `until` is not given, and 1,000 moves of the clock have not reduced the unfinished jobs.
+        RuntimeError: `until` is not given, and the jobs do not seem to end: 1,000 moves of the clock have not reduced
+            their number.
     """
     sessions = app._sessions  # noqa: SLF001 - private to users
     reject_in_job(sessions, "fast_forward()")

@@ -28,27 +28,30 @@ def crash_points(
 ) -> CrashReport:
     """Test crash recovery: kill your service at many points, restart it, and report duplicated and lost effects.
 
-    Call `check()` on the returned `CrashReport` to fail the test if there are any.
+    Write `crash_points(scenario, bank).check()`. `scenario` is a function that runs your service once, and `bank` is a
+    `FakeRecipient` that its effects call in place of the real provider. `check()` fails the test if there are problems.
 
-    There is a crash point at each line of your code. There is also one before and after each commit, effect, lookup and
-    `FakeRecipient` delivery. Each point is tested separately, with a new journal and cleared recipients.
+    The service is killed at each line of your code, and before and after each commit, effect, lookup and request to a
+    `FakeRecipient`. Each of these crash points is tested separately, with a new journal and reset counts.
 
-    The scenario runs in a forked process and is killed with SIGKILL. On Windows it is pickled, with its recipients, and
-    runs in a new interpreter.
+    The scenario runs in a forked process and is killed with SIGKILL. On Windows it runs in a new interpreter, so it and
+    the fake providers must be picklable.
 
     Args:
-        scenario: A function or coroutine function that runs your service once. It must open a journal at the path it
-            receives, recover, do its work and return. It must use the same operation IDs and effect keys every time.
+        scenario: A plain or `async def` function that takes a path. It must open a journal there, for example with
+            `app.override(path)`, submit its work, run it and return. It must use the same IDs and effect keys every
+            time.
         *recipients: The fake providers, such as `FakeRecipient` objects, that count how often each effect happened.
-        points_max: The maximum number of crashes. If there are more crash points, lines of your code outside `run` are
-            skipped first.
+        points_max: The maximum number of crashes to test. If there are more crash points, lines outside your effects
+            are skipped first.
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
-        key_of: Converts a recipient's key to the effect's key. By default they are assumed to be equal.
+        key_of: Converts a key that a fake provider counted to the effect's key in the journal. By default they are
+            assumed to be equal.
 
     Raises:
-        RuntimeError: If the scenario raises or times out. Also if, without a crash, it creates no journal, leaves a
-            recipient unused, delivers a key twice, or uses keys that vary or cannot be matched to effects.
-        TypeError: If there is no recipient, or an argument has the wrong type.
+        RuntimeError: If the scenario raises or times out. Also if, even without a crash, it creates no journal, never
+            calls one of the providers, performs an effect twice, or uses keys that vary or match no effect.
+        TypeError: If no fake provider is given, or an argument has the wrong type.
         ValueError: If `points_max` is not a positive integer, or `timeout` is not positive.
     """
     if type(points_max) is not int or points_max < 1:
@@ -83,20 +86,23 @@ def crash_points(
 def after_crash(
     scenario: Callable[[str], object], *recipients: Recipient, number: int, timeout: Duration = 60.0
 ) -> Iterator[str]:
-    """Reproduce a crash that `crash_points` reported, and give a `with` block the path of the journal that it left.
+    """Reproduce one crash that the crash test `crash_points` reported, so that you can debug the recovery.
 
-    Call `scenario(path)` inside the block to debug the recovery in the current process. That call schedules any
-    `fail_next` faults again. If thread or task scheduling varies, the same number may identify a different crash.
+    Write `with after_crash(scenario, bank, number=7) as path:`. `path` is the journal as that crash left it. Inside the
+    block, call `scenario(path)` to run the recovery in the current process, for example under a debugger.
+
+    If the scenario calls `FakeRecipient.fail_next`, that error occurs again. If the order of threads or tasks varies,
+    the same number may identify a different crash.
 
     Args:
-        scenario: The scenario that was passed to `crash_points`.
-        *recipients: The recipients that were passed to `crash_points`.
+        scenario: The function that runs your service, as passed to `crash_points`.
+        *recipients: The fake providers that were passed to `crash_points`.
         number: The crash to reproduce, from `Violation.number`.
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
 
     Raises:
         RuntimeError: If the scenario is not testable (see `crash_points`) or finishes before the crash point.
-        TypeError: If there is no recipient, or an argument has the wrong type.
+        TypeError: If no fake provider is given, or an argument has the wrong type.
         ValueError: If `number` is out of range, or `timeout` is not positive.
     """
     if type(number) is not int:

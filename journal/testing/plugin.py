@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def memory_journal() -> Iterator[Journal]:
-    """Provide an empty journal that is deleted after the test. To pass options, use `journal.open(":memory:")`."""
+    """Provide an open, empty `Journal` that is deleted after the test.
+
+    If you need to pass options, call `journal.open(":memory:", ...)` yourself instead.
+    """
     import journal
     from journal.testing.memory import temporary_directory
 
@@ -31,7 +34,7 @@ def memory_journal() -> Iterator[Journal]:
 
 @pytest.fixture
 def fake_recipient() -> FakeRecipient:
-    """Provide a `FakeRecipient` with the default settings."""
+    """Provide a `FakeRecipient`: a fake provider that counts how often each effect was performed."""
     from journal.testing.recipient import FakeRecipient
 
     return FakeRecipient()
@@ -39,14 +42,15 @@ def fake_recipient() -> FakeRecipient:
 
 @pytest.fixture
 def isolate_app() -> Iterator[Callable[..., ManualClock]]:
-    """Provide `isolate_app(app, **options)`, which gives an `App` an empty journal until the test ends.
+    """Provide a function that gives an `App` an empty journal and a test clock until the test ends.
 
-    The call returns the app's `ManualClock`. The options are those of `App`. `concurrency` defaults to 1, so that
-    `App.recover` runs plain handlers in the test's thread.
+    Write `clock = isolate_app(app)`. The result is a `ManualClock`, which you can pass to `fast_forward`. Keyword
+    arguments replace options of the `App`. `concurrency` defaults to 1, so that `App.recover` runs plain handlers in
+    the test's thread.
 
-    Each job is replayed once more before it completes, so a handler that would take a different path after a crash is
-    parked as `diverged` in its first test. Its code outside effects and steps therefore runs twice. Pass `replay=False`
-    to turn this off.
+    Each handler is run a second time before its job completes, as if after a crash. If that run takes another path, the
+    job is parked, so that the test finds the mistake. Code outside effects and steps therefore runs twice. Pass
+    `replay=False` to turn this off.
     """
     from journal.testing.clock import ManualClock
     from journal.testing.memory import temporary_directory

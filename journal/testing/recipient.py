@@ -48,38 +48,44 @@ CREATE TABLE IF NOT EXISTS reconciling (effect TEXT);
 
 @runtime_checkable
 class Recipient(Protocol):
-    """A test double for a provider, such as a mail server, that counts how often each effect reached it.
+    """The interface of a fake provider, such as a mail server, that counts how often each effect was performed.
 
-    `crash_points` reads these counts to find duplicated and lost effects. Use `FakeRecipient`, or implement this
-    interface to test against a fake of your own. Your service runs in child processes during the test, so store the
-    counts in a file or a server.
+    "Recipient" is the test kit's name for a provider. `crash_points` reads the counts to find duplicated and lost
+    effects. Use `FakeRecipient`, or implement this interface to test against a fake of your own. Your service runs in
+    child processes during the test, so store the counts in a file or a server.
     """
 
     def deliveries(self) -> Mapping[Any, int]:
-        """Return how often the provider has performed each effect, by key.
+        """Return how often this fake provider has performed each effect, as a mapping such as `{"order-7": 1}`.
 
-        An implementation must let running requests finish before it counts.
+        `crash_points` calls this to find duplicated and lost effects. If requests are still being handled, your
+        implementation must let them finish before it counts.
         """
 
     def clear(self) -> None:
-        """Reset all counts before the next crash is tested. Requests in progress must not be counted afterwards."""
+        """Reset all counts of this fake provider to zero. `crash_points` calls this before it tests the next crash.
+
+        If requests are still being handled, your implementation must not count them afterwards.
+        """
 
 
 class FakeRecipient:
-    """A fake provider for tests, which counts how often each effect was performed.
+    """A fake provider for tests, such as a bank or mail server, which counts how often each effect was performed.
 
-    Call `deliver` from your effect and `find` from its `reconcile` lookup, and then check `deliveries()`. The counts
-    are in a SQLite file, so threads and processes can share them.
+    Call `deliver(key)` from your effect and `find(key)` from its `reconcile` lookup, and then check `deliveries()`. The
+    counts are in a SQLite file, so threads and processes can share them.
 
-    It also simulates late requests. If the sender is killed during `deliver`, the request stays in transit and `find`
-    does not see it. It arrives with the next request for the same key, or just before `crash_points` counts the
-    deliveries.
+    It also simulates a request that arrives late. If your process is killed during `deliver`, the request stays in
+    transit, and `find` does not see it. It arrives with the next request for the same key, or just before
+    `crash_points` reads the counts.
 
     Args:
         path: The database file, created if missing. Defaults to a temporary file.
-        deduplicates: Treat keys as idempotency keys: a repeated request returns the first receipt and is not delivered.
-        proves_absence: Make `find` raise `NotPerformed` for an unknown key and reject that key's requests in transit.
-        seconds: The duration of each delivery.
+        deduplicates: Act like a provider with idempotency keys: a repeated key returns the first receipt and is not
+            counted again.
+        proves_absence: Act like a provider that can guarantee that a request did not happen. For an unknown key, `find`
+            then raises `NotPerformed` instead of returning `None`, and rejects that key's requests in transit.
+        seconds: How long each call of `deliver` takes.
 
     Raises:
         ValueError: If the database cannot be opened, or `seconds` is not a non-negative duration.
@@ -114,13 +120,14 @@ class FakeRecipient:
         self.seconds = seconds
 
     def deliver(self, key: Key) -> str:
-        """Act as the provider: count one delivery for `key`, and return a receipt for the effect to return.
+        """Perform an effect on this fake provider: add 1 to the count for `key`, and return a receipt string.
 
-        If `fail_next` has scheduled an error, raise that error instead.
+        Call it from your effect's function in place of the real request, and return the receipt. If you have called
+        `fail_next`, it raises that error instead of returning.
 
         Raises:
             TypeError, ValueError: If `key` is not a valid effect key.
-            NotPerformed: If `find` reported the key as missing while this call was running. Nothing is delivered.
+            NotPerformed: If `find` raised `NotPerformed` for the key while this call was running. Nothing is counted.
         """
         encoded = _encode(key)
         request_id = crash = None
@@ -148,11 +155,13 @@ class FakeRecipient:
         return f"{encoded} #{receipt}"
 
     def find(self, key: Key) -> str | None:
-        """Return the receipt of the first delivery of `key`, or `None`. Call this from `reconcile`.
+        """Ask this fake provider whether the effect with `key` happened. Call this from your `reconcile` lookup.
+
+        Return the receipt that `deliver` first returned for the key, or `None` if there is none.
 
         Raises:
             TypeError, ValueError: If `key` is not a valid effect key.
-            NotPerformed: If there is no delivery and `proves_absence` is set.
+            NotPerformed: Instead of returning `None`, if the fake was created with `proves_absence=True`.
         """
         encoded = _encode(key)
         with self._state.transaction() as db:
@@ -166,13 +175,16 @@ class FakeRecipient:
         raise NotPerformed(f"the recipient has no delivery for {key!r}")
 
     def fail_next(self, error: type[Exception] = ConnectionError, *, is_done: bool | None = None) -> None:
-        """Make the next call to `deliver` raise an error.
+        """Make the next call to `deliver` raise an error, to test how your effect handles a failing provider.
 
-        In a `crash_points` scenario, the fault occurs once per trial. Restarts do not schedule it again.
+        For example, `fail_next(TimeoutError)` simulates a request that is performed, but whose answer is lost. Under
+        `crash_points`, the error occurs once for each tested crash, even though the restarted service calls this method
+        again.
 
         Args:
             error: `ConnectionError`, `TimeoutError` or `NotPerformed`.
-            is_done: Whether the request is delivered despite the error. Defaults to true, except for `NotPerformed`.
+            is_done: Whether the provider performs the request despite the error. Defaults to true, except for
+                `NotPerformed`.
 
         Raises:
             ValueError: If `error` is not one of these classes.
@@ -188,19 +200,30 @@ class FakeRecipient:
         self._state.execute("INSERT OR IGNORE INTO faults VALUES (?, ?, ?, NULL)", call_id, error.__name__, is_done)
 
     def history(self) -> list[tuple[Key, bool]]:
-        """Return `(key, has_arrived)` for each request, oldest first."""
+        """Return every request that was sent to this fake provider, oldest first, as `(key, has_arrived)` pairs.
+
+        `has_arrived` is false while a request is in transit, for example because its sender was killed during
+        `deliver`.
+        """
         return [(_decode(row["key"]), row["receipt"] is not None) for row in self._list()]
 
     def deliveries(self) -> dict[Key, int]:
-        """Return how often each key was delivered. A count above 1 is a duplicate."""
+        """Return how often this fake provider has performed each effect, as a dict such as `{"order-7": 1}`.
+
+        The keys are those that were passed to `deliver`. A count above 1 is a duplicate.
+        """
         return dict(Counter(_decode(row["key"]) for row in self._list() if row["is_done"]))
 
     def requests(self) -> dict[Key, int]:
-        """Return the number of requests that arrived per key, including deduplicated and rejected ones."""
+        """Return how many requests have reached this fake provider for each key.
+
+        Unlike `deliveries`, this also counts requests that it did not perform, because it ignored them as duplicates or
+        rejected them.
+        """
         return dict(Counter(key for key, has_arrived in self.history() if has_arrived))
 
     def clear(self) -> None:
-        """Discard all deliveries, requests in transit and scheduled faults."""
+        """Reset this fake provider: forget all requests, and any errors that `fail_next` has scheduled."""
         with self._state.transaction() as db:
             for table in ("requests", "faults", "crashes", "lookups", "reconciling"):
                 db.execute(f"DELETE FROM {table}")  # noqa: S608 - constant table names

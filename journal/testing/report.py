@@ -23,15 +23,18 @@ _NO_RUN: Final = "no crash was injected during `run`; run an effect in the scena
 
 
 class Violation(msgspec.Struct, frozen=True):
-    """A problem that `crash_points` found with one effect after one crash, such as a duplicate.
+    """One problem that the crash test `crash_points` found, such as an effect that happened twice after a crash.
+
+    `CrashReport` lists these by category. `str()` describes the problem in one line.
 
     Attributes:
-        point: A description of the crash point. Empty if `number` is 0.
+        point: Where the service was killed, such as a file and line. Empty if `number` is 0.
         key: The effect's key.
-        count: The number of deliveries. If one of an effect's requests was repeated and another omitted, `count` and
-            `expected` describe the repeated request.
-        expected: The number of deliveries without a crash.
-        number: The crash number to pass to `after_crash`, or 0 if the problem also occurs without a crash.
+        count: How often the fake provider performed the effect. If the effect sends several requests, and one was
+            repeated while another was omitted, `count` and `expected` describe the repeated one.
+        expected: How often the provider performed it without a crash.
+        number: Identifies the crash. Pass it to `after_crash` to reproduce it. It is 0 if the problem also occurs
+            without a crash.
         blocked_by: The keys of the effects that this crash made uncertain.
         reason: The cause, if known.
     """
@@ -53,21 +56,26 @@ class Violation(msgspec.Struct, frozen=True):
 
 
 class CrashReport(msgspec.Struct, frozen=True):
-    """The problems that `crash_points` found, by category. `check()` fails if any is serious. `str()` summarizes.
+    """The result of the crash test `crash_points`: the problems that it found, by category.
+
+    Call `check()` to fail the test if there is a serious one, or print the report for a summary. Each category is a
+    list of `Violation` objects.
 
     Attributes:
-        crash_count: The number of crashes injected.
-        duplicated: Effects delivered more often than without crashes and injected faults.
-        lost: Effects not fully delivered and not recorded as uncertain.
+        crash_count: The number of crashes that were tested.
+        duplicated: Effects that the provider performed too often.
+        lost: Effects that the provider did not perform, or only in part, and that are not recorded as uncertain.
         unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
-            listed if it is never delivered and does not stop `recover`.
-        uncertain: Effects recorded as uncertain that were not fully delivered at the time of the crash.
-        overlooked: Effects recorded as uncertain although they had been delivered. `reason` is set if `reconcile`
-            queried a `FakeRecipient` that had the delivery.
-        unreached: Effects not completed while another effect is uncertain, which may have stopped the service.
-        skipped: The number of crash points that exceeded `points_max` or were not reached again.
-        untraced: Files that call the journal but whose lines are not crash points: installed packages and `<string>`.
-        run_count: The number of calls to `run` during the scenario's first start.
+            listed if it never reaches the provider and does not stop `recover`.
+        uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
+        overlooked: Effects that are recorded as uncertain, although the provider had performed them. If their
+            `reconcile` lookup asked a `FakeRecipient` and still missed that, the violation has a `reason`.
+        unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.
+        skipped: The number of crashes that were not tested, because of `points_max` or because the service did not
+            reach that point again.
+        untraced: Files that call the journal, but at whose lines no crash is tested, such as installed packages.
+        run_count: How often an effect's function was called in the service's first run. If it is 0, no crash was tested
+            inside an effect.
     """
 
     crash_count: int
@@ -95,11 +103,14 @@ class CrashReport(msgspec.Struct, frozen=True):
         return "\n".join(lines)
 
     def check(self) -> None:
-        """Fail the test unless the service recovered from every crash. Warn if no crash happened inside an effect.
+        """Fail the test unless the service recovered from every crash.
+
+        An uncertain effect alone is not a failure. If no crash was tested inside an effect, this emits a warning,
+        because the test then proves little.
 
         Raises:
-            AssertionError: If an effect was duplicated, lost or unsettled, or if `reconcile` queried a `FakeRecipient`
-                and overlooked a delivery.
+            AssertionError: If an effect was duplicated, lost, or left unfinished after all restarts. Also if a
+                `reconcile` lookup missed an effect that a `FakeRecipient` had performed.
         """
         lines = []
         # Violations that need no crash come first, because they may cause the others.

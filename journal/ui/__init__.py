@@ -24,14 +24,18 @@ def create_app(
     allow_writes: bool = False,
     allowed_hosts: Collection[str] = LOOPBACK_HOSTS,
 ) -> ASGIApp:
-    """Return the web interface as an ASGI application that can be mounted under any prefix.
+    """Return the web interface for operators as an ASGI application, so that you can serve it from your own service.
+
+    You can mount it under any path, as in `api.mount("/journal", create_app(app, authorize=current_admin))`.
 
     Args:
-        source: The app or journal to show. An `App` is opened on the first request. The UI never closes its source.
-        authorize: A plain or async function, called for each page and action. It returns the operator's name, which is
-            recorded with each action; `None` to deny access; or a response, such as a redirect to a login page.
+        source: The app or journal to show. An `App` is opened on the first request. The interface never closes either.
+        authorize: Decides who may use the interface. It receives each Starlette `Request`, and may be `async def`. To
+            allow access, it returns the operator's name, which is recorded with each action. Otherwise it returns
+            `None`, or a response such as a redirect to a login page.
         allow_writes: Allow changes, such as retrying a job or resolving an effect. All of these are POST requests.
-        allowed_hosts: The accepted names in the `Host` header, without ports or wildcards.
+        allowed_hosts: The host names under which the interface may be reached, without ports or wildcards. By default,
+            only localhost is allowed.
 
     Raises:
         TypeError: An argument has the wrong type.

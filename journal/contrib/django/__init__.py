@@ -36,13 +36,14 @@ R = TypeVar("R")
 def get_app() -> App:
     """Return the Django project's `App`, on which you declare handlers and effects.
 
-    `settings.JOURNAL` is a dictionary. `LOCATION` is the journal's location. The optional `OPTIONS` are passed to
-    `App`. For the optional `OUTBOX`, see `submit`.
+    Configure it in your settings, as in `JOURNAL = {"LOCATION": "shop.journal"}`. The optional key `OPTIONS` is a dict
+    of arguments for `App`. The optional key `OUTBOX` is described under `submit`.
 
-    Under `manage.py test` and pytest-django, the app uses a journal in memory that is emptied after each test, and its
-    `concurrency` is 1. `App.override` takes precedence.
+    Under `manage.py test` and pytest-django, the app instead uses a journal in memory that is emptied after each test,
+    and runs one job at a time. `App.override` takes precedence over that.
 
-    The app closes obsolete database connections around each job and background lookup.
+    As Django does for a request, the app closes broken and expired database connections around each job and each lookup
+    that a worker makes.
 
     Raises:
         ImproperlyConfigured: The setting is missing, or has a missing or unknown key.
@@ -68,16 +69,17 @@ def submit(
 ) -> Job[R]:
     """Submit a job only if the current Django transaction commits. Outside a transaction, submit it at once.
 
-    `using` is the alias of the database. `id` and `delay` are as for `Handler.submit`. The returned job does not exist
-    before the commit.
+    Use it in place of `handler.submit`, as in `submit(fulfil, order, id=order.id)`. `operation` is the handler's
+    argument, and `using` is the alias of the database. The returned job does not exist before the commit.
 
-    If the journal and that database are both on PostgreSQL, the job is stored as part of the transaction. The journal
-    must then be in that same database. If it is not, set `OUTBOX` to false in `settings.JOURNAL`.
+    If the journal and that database are both on PostgreSQL, the job is stored as part of the transaction, so it cannot
+    be lost. The journal must then be in that same database. If it is in another, set `"OUTBOX": False` in
+    `settings.JOURNAL`.
 
-    In all other cases, the job is submitted just after the commit, and a crash in between loses it.
+    With that setting, or without PostgreSQL, the job is submitted just after the commit. A crash in between loses it.
 
     Raises:
-        InvalidOperationError: The operation cannot be stored. This is raised by the call, and not after the commit.
+        InvalidOperationError: The value cannot be stored. This is raised by the call, and not after the commit.
     """
     connection = connections[using]
     if connection.get_autocommit():

@@ -54,16 +54,21 @@ class _Call(msgspec.Struct, frozen=True):
 
 
 class JournalBackend(BaseTaskBackend):
-    """Runs each task as a job of the project's app, at most once. `manage.py journal_worker` is its worker.
+    """A backend for Django's Tasks framework that runs each task at most once, as a job in the journal.
 
-    Tasks are enqueued like operations with `journal.contrib.django.submit`, and so only if the transaction commits.
-    Each queue has the handler `tasks.ALIAS.QUEUE`. If `QUEUES` is empty, all queues share `tasks.ALIAS`.
+    Name this class as the `BACKEND` in `settings.TASKS`, and run the tasks with `manage.py journal_worker`. A task is
+    enqueued only if the current transaction commits.
 
-    A task that raises is `FAILED` and is not retried. If a task is interrupted, its job is parked, and the task is
-    `FAILED` until an operator resolves the effect.
+    A task that raises is `FAILED` and is not retried. If a crash interrupts a task, its job is parked, and the task is
+    `FAILED` until an operator decides with `journal resolve`.
 
-    The backend has two `OPTIONS`. `REPEATABLE_QUEUES` lists the queues whose tasks run again after an interruption.
-    `DATABASE` is the alias of the database whose transaction `enqueue` joins, and defaults to `"default"`.
+    The backend has two `OPTIONS`:
+
+    - `REPEATABLE_QUEUES`: the queues whose tasks are safe to run again after a crash.
+    - `DATABASE`: the alias of the database whose transaction `enqueue` joins. It defaults to `"default"`.
+
+    In `journal` commands, each queue appears as the handler `tasks.<alias>.<queue>`, or as `tasks.<alias>` if `QUEUES`
+    is empty.
 
     Raises:
         ImproperlyConfigured: An option is unknown, or names an unknown queue or database.
@@ -92,7 +97,9 @@ class JournalBackend(BaseTaskBackend):
         return f"tasks.{self.alias}.{queue}" if self.queues else f"tasks.{self.alias}"
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Submit a job for a task.
+        """Store a Django task as a job, and return its `TaskResult`. Django calls this for `task.enqueue(...)`.
+
+        Inside a transaction, the job is stored only if the transaction commits.
 
         Raises:
             TypeError: An argument is not JSON.
@@ -121,7 +128,7 @@ class JournalBackend(BaseTaskBackend):
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
-        """Return a task's current state.
+        """Return the current state of the Django task whose `TaskResult.id` is `result_id`, such as its return value.
 
         Raises:
             TaskResultDoesNotExist: The ID is unknown, its transaction has not committed, or the job was erased.

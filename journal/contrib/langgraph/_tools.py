@@ -39,20 +39,25 @@ def at_most_once(
     exclude: Collection[str] = (),
     **options: Any,
 ) -> Callable[[Callable[P, R]], Effect[P, R]]:
-    """Make a LangGraph tool an effect, so that a resumed graph does not repeat it. Put this decorator below `@tool`.
+    """Make a LangGraph tool an effect, so that a graph that resumes after a crash does not repeat it.
 
-    The function may call `interrupt()` before it acts, but not afterwards: an interrupt counts as not performed.
-    A `ToolException` is recorded and raised again. If the outcome is unknown, the error stops the graph even with
-    `handle_tool_errors`. With the default key, new calls of the tool in that thread are refused until it is known.
+    Put `@at_most_once(app)` below `@tool`. A repeated call then gets the recorded result, or the recorded
+    `ToolException`.
+
+    The tool may call LangGraph's `interrupt()` before it acts, but not afterwards, because an interrupted tool runs
+    again.
+
+    If it is unknown whether a call happened, an error stops the graph, even with `handle_tool_errors`. With the default
+    key, the tool also refuses new calls in that LangGraph thread until the outcome is known.
 
     Args:
         app: The app that records the calls.
-        key: As for `App.effect`. The default identifies the thread, the model's message and the tool call. A call with
-            the default key raises `RuntimeError` unless a `ToolNode` makes it, in a graph with a checkpointer and
-            `durability="sync"`.
-        not_performed: As for `App.effect`.
-        permanent: As for `App.effect`.
-        exclude: As for `App.effect`. Arguments that LangGraph injects are always excluded.
+        key: A function of the tool's arguments that decides which calls are the same, such as `lambda order: order`. By
+            default, each tool call in a model's message is its own effect. That default needs a `ToolNode` in a graph
+            with a checkpointer and `durability="sync"`, and otherwise raises `RuntimeError`.
+        not_performed: Exception types that prove that nothing happened, so that the tool may run again.
+        permanent: Exception types that are final, such as a declined card.
+        exclude: The names of arguments that must not be stored. Arguments that LangGraph injects are always excluded.
         **options: The other options of `App.effect`.
     """
     if not isinstance(app, App):

@@ -17,19 +17,23 @@ from journal.errors import mark_misuse
 
 
 class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
-    """Makes a Pydantic AI agent resume after a crash without repeating its tool calls. Add it as a capability.
+    """Lets a Pydantic AI agent resume after a crash without repeating its tool calls.
 
-    It records model requests as steps, and tool calls as effects that run at most once. It applies to runs in an
-    `async def` handler of `app`. Runs outside a job are not recorded. The agent needs a unique name, because the
-    capability declares the step `NAME.step` and the effect `NAME.tool`.
+    Create the agent with `Agent(model, name="support", capabilities=[JournalDurability(app)])`, and run it in an
+    `async def` handler of `app`. Each model request is then recorded as a step, and each tool call as an effect that
+    runs at most once. Runs outside a job are not recorded.
+
+    The agent needs a unique name, because its calls are stored as `<name>.step` and `<name>.tool`.
 
     Args:
         app: The app whose handlers run the agent.
         repeatable: The names of tools that are safe to run again, such as searches. They are recorded as steps.
-        reconcile: Lookups by tool name. Each takes the `RunContext` and then the tool's arguments by name, and may be
-            `async def`. Its result is interpreted as for `Effect.reconcile`.
-        retry: The schedule for model requests, tools and lookups.
-        grace: Overrides the app's value.
+        reconcile: Maps a tool's name to a function that finds out whether an interrupted call happened. The function
+            takes the `RunContext` and then the tool's arguments by name, and may be `async def`. It returns the tool's
+            result, raises `NotPerformed` to run the tool again, or returns `None` if it cannot tell.
+        retry: How often and how soon model requests, tools and lookups are retried.
+        grace: How long a tool's request can take to arrive after a crash, in seconds or as a `timedelta`. The default
+            is the app's `grace`.
         **options: `name`, `models` and `event_stream_handler`, as for Pydantic AI's other durability capabilities.
     """
 
@@ -61,7 +65,11 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         )
 
     def for_agent(self, agent: Any) -> Any:
-        """Declare the agent's step and effect, and return the bound capability."""
+        """Return a copy of this capability for one agent, and declare that agent's step and effect on the app.
+
+        Pydantic AI calls this when the agent is created. It raises `UserError` if that happens inside a job, so create
+        your agents at module level.
+        """
         if self.in_durable_context:
             message = f"agent {agent.name!r} was made durable inside a job; create it at module level"
             raise mark_misuse(UserError(message))
@@ -72,37 +80,54 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
 
     @property
     def in_durable_context(self) -> bool:
-        """Whether the caller is a handler of the app."""
+        """Whether the calling code is in a handler of the app. Only then are an agent's calls recorded."""
         return self._app.current_job() is not None
 
     def get_durable_operation_backend(self) -> Any:
-        """Return the backend that records the agent's operations."""
+        """Return the object that records the agent's model requests and tool calls. Only Pydantic AI calls this."""
         return self._backend
 
     def get_default_run_id(self) -> str | None:
-        """Return the job's identity and the number of the run."""
+        """Return an ID for a new agent run that stays the same when the job is replayed, or `None` outside a job.
+
+        Pydantic AI calls this if you pass no run ID. The ID is made from the job's identity and the number of the run
+        within the job.
+        """
         return self._backend.runs().next_id() if self.in_durable_context else None
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
-        """Return an ID that is the same in each execution of the job."""
+        """Return a conversation ID that stays the same when the job is replayed, or `None` outside a job.
+
+        Pydantic AI calls this if you pass no conversation ID.
+        """
         if not self.in_durable_context:
             return None
         conversation_id: str = durable_exec.conversation_id_from_run_id(f"{self._backend.runs().first_id}:{run_id}")
         return conversation_id
 
     def external_event_waiter(self) -> Waiter:
-        """Return the waiter that suspends the job until a resume token is resolved."""
+        """Return the object that pauses the job while the agent waits for an outside answer, such as a tool approval.
+
+        Only Pydantic AI calls this. To send the answer, use `resolve_external_event`.
+        """
         return Waiter(self._app, self._backend)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Body) -> Any:
-        """Run the agent. Raise `UserError` if the run could not be replayed."""
+        """Run the agent, and keep track of the run if it is in a job. Pydantic AI calls this around each run.
+
+        It raises `UserError` for a run that could not be resumed correctly after a crash.
+        """
         if not self.in_durable_context:
             return await handler()
         with self._backend.runs().running(ctx):
             return await super().wrap_run(ctx, handler=handler)
 
     async def on_run_error(self, ctx: RunContext[Any], *, error: BaseException) -> Any:
-        """If a model request has failed temporarily and no fallback has succeeded, suspend the job for a retry."""
+        """Decide whether a failed agent run is retried. Pydantic AI calls this when a run raises.
+
+        If the cause is a temporary failure of a model request, the job pauses and tries the request again later. Any
+        other error is raised to the handler.
+        """
         if self.in_durable_context and isinstance(error, Exception):
             # The handler must not act on this failure, because the request could succeed in a replay.
             if key := self._backend.runs().failed_requests.get(ctx.run_id):

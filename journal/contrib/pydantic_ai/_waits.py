@@ -69,12 +69,13 @@ class Waiter(durable_exec.ExternalEventWaiter):
 
 
 async def resolve_external_event(app: App, token: str, payload: object) -> bool:
-    """Send an answer, such as a tool approval, to an agent that is waiting in a job.
+    """Send an answer, such as a tool approval, to a Pydantic AI agent that is waiting for it in a job.
 
-    `token` is the one that the agent handed out when it began to wait. Any process that declares the job's handler may
-    call this. The first answer counts.
+    When the agent begins to wait, it passes a `token` to your callback, such as that of `HandleDeferredToolCalls`. Keep
+    the token, and pass it here with the answer as `payload`. For tool approvals, the answer is a `DeferredToolResults`
+    or its JSON form.
 
-    For `HandleDeferredToolCalls`, the payload is a `DeferredToolResults` or its JSON form.
+    You can call this in any process that has imported the job's handler. Only the first answer counts.
 
     Returns:
         `False` if a different answer, the timeout or the end of the job came first.
@@ -87,7 +88,14 @@ async def resolve_external_event(app: App, token: str, payload: object) -> bool:
 
 
 async def fail_external_event(app: App, token: str, reason: str) -> bool:
-    """Act like `resolve_external_event`, but end the wait with `ExternalEventError`, which denies pending approvals."""
+    """Tell a Pydantic AI agent that is waiting in a job, for example for a tool approval, that no answer will come.
+
+    `token` is the one that the agent passed to your callback when it began to wait. The wait ends with an
+    `ExternalEventError` that has `reason` as its text, and tool calls that were waiting for approval are denied.
+
+    Return `False` if an answer, the timeout or the end of the job came first. The errors are those of
+    `resolve_external_event`.
+    """
     return await _deliver(app, token, {"error": reason})
 
 
