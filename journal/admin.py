@@ -1,4 +1,4 @@
-"""Inspecting and repairing jobs and effects without the application's code."""
+"""`Admin`, which inspects and repairs jobs and effects from Python without needing the application's code."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Exceptions, and the formatting of exceptions for records and logs.
+"""The library's exceptions, and internal helpers that format exceptions for records and logs.
 
-Each class needs a different response from the caller. An exception builds its message from its attributes, and also
-stores their values in `args` so that it can be pickled. Misuse of the API raises `TypeError` or `ValueError` instead.
+Each class needs a different response from the caller. The exceptions have their details as attributes, and can be
+pickled. Invalid arguments raise `TypeError` or `ValueError` instead.
 """
 
 from __future__ import annotations
@@ -378,7 +378,7 @@ class EffectFailedError(_EffectError):
 
     @property
     def error_type(self) -> str | None:
-        """The name of the class that the function raised, such as `"CardError"`, or `None` if that is unknown."""
+        """The class name of the exception that made the effect fail, such as `"CardError"`, or `None` if unknown."""
         name = (self.reason or "").partition(":")[0]
         return name if name.isidentifier() else None
 
@@ -793,10 +793,11 @@ class JournalUnavailableError(_HandleError):
 
 
 def error_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
-    """Format an exception as `Type: text` for a record, a log event or another error's message.
+    """Format an exception as `Type: text`, with secrets removed, so that it can be stored or logged.
 
-    The text passes through `mask_credentials` and then `redact`. If `redact` raises or does not return a string, the
-    result is only the type. The result has at most `TEXT_CHARS_MAX` characters and can be encoded as UTF-8.
+    Common forms of credentials are masked first. Then `redact`, the application's own function, can remove more. If
+    that raises or does not return a string, only the type is returned. The result has at most `TEXT_CHARS_MAX`
+    characters, and can be encoded as UTF-8.
     """
     name = type(error).__name__
     text = mask_credentials(_safe_str(error)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
@@ -813,10 +814,10 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
 
 
 def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
-    """Format an exception with its frames and its causes, in Python's layout, for a record or a log event.
+    """Format an exception's traceback as Python does, but with secrets removed, so that it can be stored or logged.
 
-    Each message is an `error_text`. Source lines, local values and the frames of this library are left out. Beyond
-    `TRACEBACK_CHARS_MAX` characters, the middle is cut.
+    Each message is cleaned by `error_text`. Source lines, local values and the frames of this library are left out. If
+    the text is longer than `TRACEBACK_CHARS_MAX` characters, its middle is cut.
     """
     text = "\n".join(_format_chain(error, redact, set())).encode("utf-8", "backslashreplace").decode()
     if len(text) <= TRACEBACK_CHARS_MAX:
@@ -847,38 +848,52 @@ def _format_chain(error: BaseException, redact: Callable[[str], str] | None, see
 
 
 def mark_misuse(error: E) -> E:
-    """Mark an exception as a misuse of this library that no retry can cure, and return it. It parks a job at once."""
+    """Mark an exception as caused by a wrong use of this library, and return it.
+
+    A retry cannot fix such an error, so a job that raises it is parked at once.
+    """
     vars(error)[_MISUSE] = True
     return error
 
 
 def is_misuse(error: BaseException) -> bool:
-    """Return whether `mark_misuse` was called for an exception."""
+    """Return whether an exception was marked as a wrong use of this library, which a retry cannot fix."""
     return _MISUSE in vars(error)
 
 
 def mark_escaped(error: E) -> E:
-    """Note that a call of an effect or step is raising an exception to its caller, and return the exception."""
+    """Mark an exception that an effect or step is about to raise to its caller, and return it.
+
+    If the caller is itself an effect, `is_nested` can then tell that the exception is not the caller's own.
+    """
     vars(error)[_ESCAPED_AT] = time.perf_counter()
     return error
 
 
 def unmark_if_older(error: BaseException, started: float) -> None:
-    """Undo a `mark_escaped` from before `started`, by `time.perf_counter`. An exception object can be raised again."""
+    """Remove the mark of `mark_escaped` from an exception if it was set before the current call began.
+
+    Code can raise the same exception object twice, and the old mark would then be wrong. `started` is the
+    `time.perf_counter()` value at which the call began.
+    """
     if vars(error).get(_ESCAPED_AT, started) < started:
         vars(error).pop(_ESCAPED_AT, None)
 
 
 def is_nested(error: BaseException) -> bool:
-    """Return whether an exception from `run` or `reconcile` came out of an effect or step that the function called.
+    """Return whether an exception from an effect or lookup really came from another effect or step that it called.
 
-    It then proves nothing about the outer effect, which may have acted before that call.
+    Such an exception does not prove that the outer effect did nothing, because that may have acted before the inner
+    call.
     """
     return _ESCAPED_AT in vars(error)
 
 
 def is_negative_answer(error: BaseException) -> bool:
-    """Return whether an exception from `reconcile` reports that the effect did not happen."""
+    """Return whether an exception from a `reconcile` lookup means that the effect did not happen.
+
+    That is true for the lookup's own `NotPerformed`, but not for `RetryAfter`.
+    """
     return isinstance(error, NotPerformed) and not isinstance(error, RetryAfter) and not is_nested(error)
 
 
@@ -886,12 +901,15 @@ _AFTER_ACTION: Final = "_journal_after_action"
 
 
 def mark_after_action(error: BaseException) -> None:
-    """Mark an exception as raised by an effect that had already acted."""
+    """Mark an exception that an effect raised after its request had succeeded.
+
+    The exception then does not count as proof that nothing happened, even if its type is listed in `not_performed`.
+    """
     vars(error)[_AFTER_ACTION] = True
 
 
 def is_after_action(error: BaseException) -> bool:
-    """Return whether `mark_after_action` was called for an exception."""
+    """Return whether an exception was marked as raised by an effect whose request had already succeeded."""
     return _AFTER_ACTION in vars(error)
 
 

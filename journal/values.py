@@ -1,4 +1,4 @@
-"""Immutable result types. All timestamps are in nanoseconds since the Unix epoch."""
+"""The immutable objects that the library's methods return. Times are in nanoseconds since the Unix epoch."""
 
 from __future__ import annotations
 

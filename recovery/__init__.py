@@ -1,4 +1,8 @@
-"""The rules of recovery, without I/O. This package never imports `journal`."""
+"""The rules that decide whether an effect runs, is looked up or is skipped, for example after a crash.
+
+This package does no I/O, and never imports `journal`. Applications import `Intent`, `Retry`, `Settled` and `Stop` from
+`journal` instead.
+"""
 
 from recovery.decisions import CASES, NEGATIVE_ANSWERS, Case, Verdict, decide
 from recovery.intents import Intent, Settled, Stop

@@ -1,6 +1,8 @@
-"""The decision tables: how a call treats an effect's record, and when a negative answer from `reconcile` counts.
+"""Tables that decide what a call of an effect does, given what the journal has recorded for it.
 
-The tables are data. Tests check that exactly one row matches each combination.
+`CASES` chooses between running the effect, waiting, looking it up and returning its recorded outcome.
+`NEGATIVE_ANSWERS` decides what follows if the lookup finds nothing. Tests check that exactly one row matches each
+combination.
 """
 
 from __future__ import annotations
@@ -11,28 +13,32 @@ from typing import Final, NamedTuple
 
 
 class Verdict(StrEnum):
-    """The next action of a call."""
+    """What a call of an effect should do next, such as run it, look it up, or return its recorded outcome."""
 
     START = "start"
     """Commit the next intent, then run the effect."""
     WAIT = "wait"
     """Wait for the owner to record an outcome or to end."""
     RECONCILE = "reconcile"
-    """Look the effect up at the recipient, and record the answer."""
+    """Look the effect up at the provider, and record the answer."""
     PROBE = "probe"
-    """After a restore, look the effect up at the recipient. Record it if found; otherwise raise without running it."""
+    """After a restore, look the effect up at the provider. Record it if found; otherwise raise without running it."""
     REUSE = "reuse"
     """Return the recorded outcome."""
 
 
 class Case(NamedTuple):
-    """One row of `CASES`. `None` matches any value.
+    """One rule for what a call of an effect should do, given what the journal has recorded. `CASES` lists them all.
+
+    The first three fields are the conditions. `None` matches any value.
 
     Attributes:
-        phase: One of `PHASES`. An effect is "open" if it may have happened and is not in flight, and "failed" if it
-            certainly did not happen.
-        is_repeatable: The recipient still deduplicates the key, and no attempt is known to have succeeded.
-        is_unconfirmed: The journal is an unconfirmed restore, and may lack later events of this key.
+        phase: The effect's state: "none" (never started), "in_flight" (running), "open" (interrupted, and may have
+            happened), "failed" (certainly did not happen), "accepted" (happened) or "uncertain".
+        is_repeatable: Whether the provider would still ignore a duplicate, and no attempt is known to have succeeded.
+        is_unconfirmed: Whether the journal was restored from a backup and may have lost later records of the effect.
+        verdict: What the call should do.
+        why: The reason for the rule, in words.
     """
 
     phase: str
@@ -60,7 +66,11 @@ CASES: Final = (
 
 @cache
 def decide(phase: str, is_repeatable: bool, is_unconfirmed: bool) -> Verdict:
-    """Return the verdict of the matching row of `CASES`."""
+    """Return what a call of an effect should do, such as run it or look it up, given what the journal has recorded.
+
+    For example, `decide("open", False, False)` is `Verdict.RECONCILE`: an interrupted effect that is not safe to repeat
+    must be looked up. `Case` describes the arguments.
+    """
     (verdict,) = (
         case.verdict
         for case in CASES

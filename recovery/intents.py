@@ -1,4 +1,4 @@
-"""The input and the result of `Journal.recover`."""
+"""`Intent`, which describes an effect for `Journal.recover` to run, and the types of that method's result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backoff and attempt limits."""
+"""`Retry`, which sets how often and how soon failed work is tried again."""
 
 from __future__ import annotations
 

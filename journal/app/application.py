@@ -1,4 +1,4 @@
-"""`App`: declarations, lazy opening and the entry points for workers."""
+"""`App`, on which a service declares its handlers, effects and steps, and which runs their jobs."""
 
 from __future__ import annotations
 
@@ -231,11 +231,11 @@ class App:
     ) -> Any:
         """Declare a function that acts on another system (the provider), such as one that charges a card.
 
-        Use it as `@app.effect` or `@app.effect(...)`, and call the function as usual. The journal records each call and
-        its result, so a repeated call returns that result instead of acting again. An attempt that a crash interrupted
-        is not repeated, unless you declare with `idempotent` or `Effect.reconcile` when that is safe.
+        Use it as `@app.effect` or `@app.effect(...)`, and call the function as usual. The journal records the result. A
+        replay of the job, or another call with the same key, then gets that result instead of acting again.
 
-        All arguments are optional. Durations are seconds or `timedelta`.
+        An attempt that a crash interrupted is not repeated, unless `idempotent` or an `Effect.reconcile` lookup shows
+        that this is safe. Durations are seconds or `timedelta`.
 
         Args:
             function: The function, if the decorator is used without options.
@@ -396,7 +396,7 @@ class App:
         """Declare a function that runs once for each value that is submitted to it. That run is a job.
 
         Use it as `@app.handler` on a function with one argument, and create a job with
-        `function.submit(value, id=...)`. The submitted value is also called an operation. All options are optional.
+        `function.submit(value, id=...)`. The submitted value is also called an operation.
 
         After a crash, retry or wait, the function runs again from the top. Effects, steps and waits that have finished
         then return their recorded results at once. All other code must be safe to repeat.

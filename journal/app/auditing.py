@@ -1,4 +1,4 @@
-"""`App.audit`: asks each recipient for its own records, and compares them with the journal."""
+"""`App.audit`: asks each provider for its own records, and compares them with the journal."""
 
 from __future__ import annotations
 

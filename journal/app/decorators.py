@@ -1,4 +1,4 @@
-"""The objects behind `App.effect` and `App.step`, which turn a function's arguments into a core call."""
+"""The implementation of `@app.effect` and `@app.step`: wrappers that record each call of the decorated function."""
 
 from __future__ import annotations
 
@@ -94,10 +94,10 @@ class Effect(Protocol[P, R_co]):
 
 
 class StepDefinition:
-    """A declared step.
+    """Holds a function that is decorated with `@app.step` and its options, and records the function's calls.
 
     Attributes:
-        stored: The parameters whose values are stored.
+        stored: The names of the parameters whose values are stored in the journal.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ class StepDefinition:
         return use
 
     def wrap(self, sessions: Sessions) -> Any:
-        """Return the function that replaces the decorated one."""
+        """Return the wrapper that `@app.step` puts in place of the function. It records and reuses results."""
         function = self.function
 
         # Not an async def: a job has to know about a call even if it is never awaited.
@@ -253,7 +253,7 @@ class StepDefinition:
 
 
 class EffectDefinition(StepDefinition):
-    """A declared effect."""
+    """Holds a function that is decorated with `@app.effect` and its options, and records the function's calls."""
 
     def __init__(self, function: Function, policy: Policy, *, idempotent: Any, grace: Any, **common: Any) -> None:
         super().__init__(function, policy, **common)
@@ -268,7 +268,7 @@ class EffectDefinition(StepDefinition):
         self.audit: Callable[..., Any] | None = None
 
     def wrap(self, sessions: Sessions) -> Any:
-        """Return the `Effect` that replaces the decorated function."""
+        """Return the wrapper that `@app.effect` puts in place of the function, with its `reconcile` and `audit`."""
         wrapper = super().wrap(sessions)
         wrapper.reconcile = partial(self._set_lookup, sessions.registry)
         wrapper.audit = self._set_audit
@@ -293,7 +293,7 @@ class EffectDefinition(StepDefinition):
         return function
 
     def grace_seconds(self, ctx: Context) -> float:
-        """Return the effect's own `grace`, or else that of the app."""
+        """Return how many seconds this effect's request may take to arrive: its own `grace`, or else the app's."""
         return ctx.grace if self._grace is None else self._grace
 
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
@@ -351,7 +351,10 @@ class EffectDefinition(StepDefinition):
         return self.function.codec(name).load(bytes(stored[name]))
 
     def check_stored(self, session: Session, row: Row[CallRecord]) -> Steps[None]:
-        """Return a generator that reconciles the call in `row`, or runs it if an operator asked for a resend."""
+        """Continue a stored call of this effect that no job will make again, using its stored arguments.
+
+        The returned generator looks the effect up at the provider, or runs it again if an operator asked for that.
+        """
         stored = _split(row.record.arguments or b"{}")
         if not row.record.resend and not stored.keys() >= set(self._lookup_names):
             return direct.skip_lookup(row, session.ctx.now())
@@ -401,9 +404,10 @@ class EffectDefinition(StepDefinition):
 
 
 def allow_large_result(function: F) -> F:
-    """Let the at-most-once effect that is declared from `function` return as much as a step, as an agent's tool may.
+    """Let a function that will be declared as an effect return up to 16 MiB, instead of the usual 64 KiB.
 
-    If a full disk has no room for such a result, the outcome is unknown, as after a crash.
+    Integrations use this for results such as those of an agent's tools. If a full disk has no room for the result, the
+    effect's outcome is unknown, as after a crash.
     """
     setattr(function, _LARGE_RESULT, True)
     return function

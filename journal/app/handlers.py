@@ -1,4 +1,4 @@
-"""`Handler` and `Job`."""
+"""`Handler`, which submits jobs, and `Job`, which inspects and controls one of them."""
 
 # ruff: noqa: A002 - `id` is part of the API
 from __future__ import annotations
@@ -93,7 +93,7 @@ class Handler(Generic[Operation, Returned, Result]):
         return f"<Handler {self.name!r} of stream {self.stream!r}>"
 
     def __call__(self, *args: Operation, **kwargs: Operation) -> Returned:
-        """Call the plain function. This creates no job."""
+        """Call the decorated function directly, like an ordinary function. This creates no job; `submit` does."""
         returned: Returned = self._function.call(*args, **kwargs)
         return returned
 
@@ -534,7 +534,10 @@ def handler_named(sessions: Sessions, name: str) -> Handler[Any, Any, Any]:
 
 
 def job_name(sessions: Sessions, job: Any, role: str) -> JobName:
-    """Return the name of a `Job` of the app that has `sessions`. An error refers to any other value as `role`."""
+    """Return the handler and ID that identify `job`, after checking that it is a `Job` of the right app.
+
+    `sessions` stands for that app. `role` describes the argument in the `TypeError` if `job` is not a `Job`.
+    """
     if not isinstance(job, Job):
         raise TypeError(f"{role} must be a Job, not {job!r}")
     if job._sessions is not sessions:  # noqa: SLF001 - of the same module
@@ -594,7 +597,7 @@ def _with_outbox(session: Session, outbox_id: int, steps: Callable[[], Steps[T]]
 
 
 def find_jobs(session: Session, names: Sequence[JobName], outbox_id: int = 0) -> Steps[list[Row[JobRecord]]]:
-    """Read jobs. Raise `JobNotFoundError` if one does not exist."""
+    """Read the stored records of the jobs with these names. Raise `JobNotFoundError` if one does not exist."""
 
     def read() -> Steps[list[Row[JobRecord]]]:
         rows: list[Row[JobRecord]] = yield Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
@@ -604,7 +607,7 @@ def find_jobs(session: Session, names: Sequence[JobName], outbox_id: int = 0) ->
 
 
 def typed_info(row: Row[JobRecord], function: Function | None) -> JobInfo:
-    """Return a job's state, with its result decoded as the handler's return type if possible."""
+    """Convert a job's stored record to a `JobInfo`, with the result as the handler's return type if it fits."""
     info = reading.info_of(row)
     if function is not None and row.record.result:
         with contextlib.suppress(TypeMismatchError):

@@ -1,4 +1,4 @@
-"""`Limit`, and the checks of the options that `App`'s decorators take. A bad option raises at decoration."""
+"""`Limit`, and the validation of the options of `App` and its decorators, so that mistakes raise at import time."""
 
 from __future__ import annotations
 
@@ -78,14 +78,14 @@ def _check_rate(rate: Any) -> tuple[int, int]:
 
 
 def check_retry(retry: object) -> Retry:
-    """Return a valid `retry`."""
+    """Return the value of a `retry=` option. Raise `TypeError` unless it is a `Retry`."""
     if not isinstance(retry, Retry):
         raise TypeError(f"retry must be a Retry, such as Retry(attempts=3), not {retry!r}")
     return retry
 
 
 def check_choice(value: Any, option: str, *choices: str) -> Any:
-    """Return the value of an option that takes one of some strings."""
+    """Return `value` if it is one of `choices`. Otherwise raise a `ValueError` that names the `option`."""
     if value not in choices:
         *others, last = map(repr, choices)
         raise ValueError(f"{option} must be {', '.join(others)} or {last}, not {value!r}")
@@ -93,7 +93,7 @@ def check_choice(value: Any, option: str, *choices: str) -> Any:
 
 
 def check_scope(scope: Any, key: Any) -> bool:
-    """Return whether `scope` makes the keys of an effect or step belong to one job."""
+    """Validate the `scope=` option of an effect or step, and return whether it is "job", which requires `key=`."""
     if check_choice(scope, "scope", "journal", "job") == "job" and key is None:
         raise ValueError("scope='job' requires key=; without a key, a function is already called once per job")
     return bool(scope == "job")
@@ -108,12 +108,15 @@ def exception_types(value: Any, option: str) -> tuple[type[Exception], ...]:
 
 
 def optional_seconds(value: Any, option: str, *, allow_zero: bool = False) -> float | None:
-    """Return a duration in seconds, or `None` if it is not set."""
+    """Convert a number or a `timedelta` to seconds, and leave `None` as it is. Errors name the `option`."""
     return None if value is None else to_seconds(value, option, allow_zero=allow_zero)
 
 
 def check_periods(retention: Any, forget_after: Any) -> Periods | None:
-    """Return the valid options `retention` and `forget_after`, or `None` if nothing expires."""
+    """Validate the options for how long an app keeps finished jobs (`retention`) and their IDs (`forget_after`).
+
+    Return them in nanoseconds, or `None` if jobs are kept forever.
+    """
     if retention is None:
         if forget_after is not None:
             raise ValueError("forget_after needs a retention; pass retention= too")
@@ -128,7 +131,11 @@ def check_periods(retention: Any, forget_after: Any) -> Periods | None:
 
 
 def check_window(effect: str, idempotent: Any, periods: Periods | None) -> None:
-    """Raise `ValueError` if a key could be new again while its recipient would still take it for a repeat."""
+    """Raise `ValueError` if the app would forget an effect's key while the provider still remembers it.
+
+    A new effect could then reuse the key, and the provider would ignore it as a duplicate. So the app's `forget_after`
+    must be longer than the duration in `idempotent`.
+    """
     if isinstance(idempotent, bool) or periods is None or periods.forget_after is None:
         return
     seconds = to_seconds(idempotent, "idempotent", allow_zero=False)
@@ -140,7 +147,7 @@ def check_window(effect: str, idempotent: Any, periods: Periods | None) -> None:
 
 
 def check_debounce(debounce: Any, ordered_by: Any) -> Debounce | None:
-    """Return a valid `debounce`."""
+    """Validate a handler's `debounce=` option, and return its durations in nanoseconds, or `None` if it is not set."""
     if debounce is None:
         return None
     if ordered_by is None:
@@ -156,7 +163,7 @@ def check_debounce(debounce: Any, ordered_by: Any) -> Debounce | None:
 
 
 def check_schedule(when: Any, timezone: Any, missed: Any, overlap: Any) -> ScheduleSpec:
-    """Return the valid options of a schedule."""
+    """Validate the options of `@app.schedule`, and return them as one object."""
     check_choice(missed, "missed", "latest", "all")
     check_bool(overlap, "overlap")
     zone = _check_timezone(timezone)

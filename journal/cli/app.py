@@ -120,7 +120,7 @@ def journal(
         typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit."),
     ] = False,
 ) -> None:
-    """Inspect and maintain a journal of operations and side effects.
+    """Inspect and repair the jobs and effects in a journal, and maintain it.
 
     If `JOURNAL_URL` is set, the `PATH` argument can be omitted.
     """

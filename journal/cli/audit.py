@@ -1,4 +1,4 @@
-"""`journal audit`: compare the journal with the recipients' records, or with structured logs.
+"""`journal audit`: compare the journal with the providers' records, or with structured logs.
 
 Only log lines with the journal's ID are compared. They are JSON, or contain the library's standard logging message. With
 structlog's JSONRenderer, `event` is the event name. With
@@ -120,13 +120,13 @@ def audit(
     ] = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Compare the journal with the recipients' records, or with logs.
+    """Compare the journal with the providers' records, or with logs.
 
-    With `--app` and `--since`, each `@effect.audit` function lists what its recipient has done. The command reports
+    With `--app` and `--since`, each `@effect.audit` function lists what its provider has done. The command reports
     effects that are missing there, duplicated, unknown to the journal, or found although they are uncertain or failed.
 
-    With `PATH` and log files, every log line must match its journal record. Every effect or job record in the range that
-    the logs cover must have a log line. If the logs have no info events, only warnings are required.
+    With `PATH` and log files, every log line must match its journal record. Every effect or job record in the range
+    that the logs cover must have a log line. If the logs have no info events, only warnings are required.
 
     Exits with 1 if there are differences.
     """

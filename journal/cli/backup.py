@@ -44,8 +44,8 @@ def restore(
 ) -> None:
     """Restore a journal from a backup.
 
-    Effects may have run since the backup. Until you run `journal confirm-restored`, an effect with no record is
-    therefore looked up instead of run.
+    The restored journal does not know which effects happened after the backup. Until you run
+    `journal confirm-restored`, it therefore only looks up an effect of which it has no record, and does not run it.
     """
     if mark == (path is not None):
         common.fail("a restore needs two locations; pass BACKUP and PATH, or --mark and one URL")
@@ -67,10 +67,11 @@ def confirm_restored(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Let effects run again after a restore or failover.
+    """Let new effects run again after a restore or a database failover.
 
-    Shows how many jobs are affected and which effects have no lookup, and asks for confirmation on a terminal. Exits
-    with 1 if there is no unconfirmed restore.
+    The journal may have lost its latest records, so it could repeat an effect that has no `reconcile` lookup. The
+    command names those effects, shows how many jobs are affected, and asks for confirmation on a terminal. Exits with 1
+    if there is nothing to confirm.
     """
     with actions.open_admin(path, log, readonly=dry_run) as admin:
         restored = admin.status().restore

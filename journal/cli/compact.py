@@ -30,9 +30,11 @@ def compact(
     ] = False,
     as_json: common.AsJson = False,
 ) -> None:
-    """Delete the payloads of a stream's old operations.
+    """Delete a stream's old operations to save space.
 
-    Their IDs are kept. Fails if a saved cursor, an unfinished effect or the stream's state still needs the payloads.
+    A stream is a named list of stored events, called operations. Their IDs are kept, so that they cannot be stored
+    twice. The command fails if an operation is still needed: by a reader that has not reached it, by an unfinished
+    effect, or to compute the stream's state.
     """
     name, passed = common.parse_name(stream), [common.parse_name(cursor) for cursor in past_cursors or ()]
     with common.open_journal(path, readonly=False) as j, progress("compacting", hidden=as_json):

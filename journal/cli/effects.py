@@ -46,10 +46,10 @@ def effects(
     limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="Print at most N effects.")] = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """List effects and their phases, ordered by key.
+    """List effects and their states, ordered by key.
 
-    With `--unfinished` or `--duplicates`, exits with 1 if there are any. For a health check, use `journal status`.
-    Close a duplicate with `journal effects acknowledge`.
+    With `--unfinished` or `--duplicates`, exits with 1 if there are any. For a health check, use `journal status`. Once
+    you have dealt with an effect that happened twice, run `journal effects acknowledge`.
     """
     if unfinished + uncertain + duplicates + only_late > 1:
         common.fail("pass only one of --unfinished, --uncertain, --duplicates and --late")
@@ -127,9 +127,9 @@ def acknowledge(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Record that you have dealt with a known duplicate, for example by a refund.
+    """Record that you have dealt with an effect that happened twice, for example by a refund.
 
-    Exits with 1 if the effect has none.
+    It is then no longer reported. Exits with 1 if the effect is not known to have happened twice.
     """
     parsed = common.parse_key(key)
     text = common.format_key(parsed)

@@ -128,7 +128,7 @@ def retry(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Resume one parked job or many, with fresh retry limits.
+    """Let one parked job or many run again, with a full set of attempts.
 
     An uncertain effect is not repeated; use `journal resolve`. With `--all`, this asks for confirmation on a terminal.
     Exits with 1 if the job is not parked, or if some jobs were skipped because they changed.
@@ -270,7 +270,7 @@ def deliver(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Deliver an event to a job.
+    """Send a job a value that its handler waits for, such as an approval.
 
     Exits with 1 if a different value was delivered first, the wait has expired or the job has finished.
     """
@@ -321,7 +321,7 @@ def resume(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """End a pause of a handler or an effect."""
+    """Let a handler or an effect run again after `journal pause`."""
     with actions.open_admin(path, log) as admin:
         changed = admin.resume(cast("Any", kind), name, actor=actor, reason=reason)
     _report_pause(kind, name, "active", changed, as_json)
@@ -341,7 +341,7 @@ def retire(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Cancel the jobs of a handler that was removed from the code, and delete its cursor.
+    """Cancel the jobs of a handler that was removed from the code, and forget the handler.
 
     Asks for confirmation on a terminal. Fails if a running worker still has the handler.
     """
@@ -369,7 +369,9 @@ def erase(
 ) -> None:
     """Permanently remove the content of a finished job, a stream or an effect.
 
-    IDs and keys remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal vacuum` afterwards.
+    Use it to delete personal data. A stream is all values that were submitted or appended under one name. IDs and keys
+    remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal vacuum` afterwards to remove the
+    old bytes from the disk.
     """
     targets = [target for target in (job_id, stream, effect) if target is not None]
     if len(targets) != 1 or (job_id is None and (handler, position) != (None, None)):

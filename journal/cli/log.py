@@ -27,7 +27,7 @@ def log(
     ] = False,
     as_json: common.AsJson = False,
 ) -> None:
-    """Print all records in commit order."""
+    """Print the journal's raw records, oldest first."""
     if exports:
         if after or limit or follow:
             common.fail("--export prints the whole journal; omit --after, --limit and --follow")

@@ -32,8 +32,9 @@ def owners(
 ) -> None:
     """List the processes that have the journal open for writing.
 
-    Each open journal object is an owner. An owner is alive while it sends heartbeats. A silent owner sends none, but
-    may still be running. If it has stopped, declare that with `journal owners retire`.
+    Each is called an owner, and a process that opens the journal twice is listed twice. An owner is alive while it
+    sends heartbeats. A silent owner sends none, but may still be running. If you know that it has stopped, run
+    `journal owners retire`.
     """
     with _open_store(path) as store:
         found = [owner for owner in store.list_owners() if include_ended or owner.status != "ended"]
@@ -46,9 +47,10 @@ def retire_owner(
     owner: Annotated[str, typer.Argument(metavar="OWNER", help="An ID from `journal owners`.", show_default=False)],
     as_json: common.AsJson = False,
 ) -> None:
-    """Declare that an owner that sends no heartbeats has stopped, so that its unsent effects can run again.
+    """Declare that a process that no longer responds has stopped, so that its unsent effects can run again.
 
-    First make sure that its process has ended. Otherwise an effect can happen twice.
+    `journal owners` lists the processes with their IDs. First make sure that the process has really ended. Otherwise an
+    effect can happen twice.
     """
     with _open_store(path, readonly=False) as store:
         found = {f"{one.owner:016x}": one for one in store.list_owners()}.get(owner)
@@ -63,9 +65,11 @@ def retire_owner(
 
 
 def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """List enqueued operations that are waiting or were refused.
+    """List the jobs and events that have not reached the journal yet.
 
-    Exits with 1 if any were refused. Pass their IDs to `journal outbox retry` or `journal outbox discard`.
+    If you submit a job in your own transaction, it waits in a table called the outbox until a worker moves it into the
+    journal or refuses it. Exits with 1 if any were refused. Pass their IDs to `journal outbox retry` or
+    `journal outbox discard`.
     """
     with common.open_journal(path) as j:
         entries = j.outbox()
@@ -75,12 +79,18 @@ def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
 
 
 def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
-    """Let the application try to append refused outbox entries again."""
+    """Try again to store jobs or events that the journal refused, after you have fixed the cause.
+
+    `journal outbox` lists them with their IDs. The application then checks them again.
+    """
     _resolve_refused(path, ids, as_json, retry=True)
 
 
 def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
-    """Delete refused outbox entries."""
+    """Delete jobs or events that the journal refused, if you do not want to retry them.
+
+    `journal outbox` lists them with their IDs.
+    """
     _resolve_refused(path, ids, as_json, retry=False)
 
 

@@ -62,11 +62,12 @@ def resolve(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Record the outcome of one effect or many.
+    """Record whether uncertain effects happened, after you have checked with the provider.
 
-    Pass a key or `--all` with an outcome and `--reason`; this asks for confirmation on a terminal. Without these
-    arguments, the command asks about each effect that is uncertain, or stalled (unfinished, with no worker to continue
-    it). Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
+    Without a key or `--all`, the command asks you about each effect that is uncertain, or stalled (unfinished, with no
+    worker to continue it). Otherwise, pass an outcome and `--reason`; this asks for confirmation on a terminal.
+
+    Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
     has_target = every or key is not None

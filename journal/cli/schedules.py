@@ -14,7 +14,7 @@ _LAST_JOBS: Final = 3
 
 
 def schedules(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """List the schedules with their next ticks and last jobs.
+    """List the schedules, with their next times and last jobs.
 
     To run one now, use `journal schedules run`.
     """
@@ -52,9 +52,10 @@ def run_schedule(
     log: actions.LogFile = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Add a job to a schedule, with the current time as its tick.
+    """Start a job of a schedule now, in addition to its regular times.
 
-    The regular ticks do not move, and `overlap=False` does not hold this job back.
+    The handler receives the current time. The job runs even if the schedule has `overlap=False` and an earlier job is
+    unfinished.
     """
     with actions.open_admin(path, log) as admin:
         job_id = admin.run_schedule(name, actor=actor, reason=reason)

@@ -40,8 +40,8 @@ def show(
 ) -> None:
     """Show the history of a job, an operation or an effect, with its tracebacks.
 
-    If an ID is also an effect key, pass `--handler` to see the job. Exits with 1 if the key is unknown, the effect was
-    pruned or the job has expired.
+    Pass the ID of a job or of an operation (a stored event), or the key of an effect. If an ID is also an effect's key,
+    pass `--handler` to see the job. Exits with 1 if nothing has this key, or if its records were deleted to save space.
     """
     with common.open_journal(path) as j:
         effect_key = common.parse_key(key)

@@ -29,9 +29,11 @@ def status(
 ) -> None:
     """Show what is wrong, the backlog and the workers.
 
-    Parked and retrying jobs are grouped by their error. Exits with 1 if a job is parked, an effect is uncertain,
-    stalled (no worker will continue it) or a known duplicate, an outbox entry is refused, a restore is unconfirmed, or
-    the disk is full.
+    Parked and retrying jobs are grouped by their error.
+
+    Exits with 1 if something needs an operator: a job is parked; an effect is uncertain, happened twice, or is stalled
+    (no worker will continue it); the journal refused a submission from your own transaction (an outbox entry); a
+    restore is not confirmed; or the disk is full.
 
     A dead worker's jobs show as running until another worker starts, and are not counted as stalled. If further jobs
     are due, the command warns that they have no worker. It still exits with 0.

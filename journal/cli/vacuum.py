@@ -4,9 +4,9 @@ from journal.cli.common import AsJson, JournalPath, open_journal, print_json, pr
 
 
 def vacuum(path: JournalPath, as_json: AsJson = False) -> None:
-    """Reclaim the space of erased, compacted and pruned data.
+    """Shrink the journal after data was erased or deleted.
 
-    With LMDB, no other process may have the journal open.
+    If the journal is in a local directory, no other process may have it open.
     """
     with open_journal(path, readonly=False) as j:
         freed = j.vacuum()

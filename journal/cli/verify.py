@@ -10,7 +10,7 @@ from journal.cli.progress import progress
 
 
 def verify(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """Check pages, records, the digest chain and indexes for corruption.
+    """Check the journal's files, records and indexes for corruption.
 
     Exits with 1 if there are problems.
     """

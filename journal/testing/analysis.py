@@ -26,14 +26,14 @@ class State(msgspec.Struct, frozen=True):
     """Internal to `crash_points`: what the journal recorded and the fake providers received, by effect key.
 
     Attributes:
-        deliveries: One count for each recipient key that maps to the effect, highest first. The recipient keys are
-            omitted because they may differ between trials.
-        phases: The phase of each effect in the journal.
-        progress: A value that changes if the scenario retries an effect, appends an operation or saves a cursor.
+        deliveries: How often the fake providers performed each effect. An effect that sends several requests has one
+            count for each, highest first.
+        phases: The status of each effect in the journal, such as "accepted" or "failed".
+        progress: A value that changes whenever the service makes progress, such as by retrying an effect.
         stops: The effects at which `recover` stopped during the latest start.
-        errors: The reason why each effect in the `intent` or `failed` phase did not finish.
+        errors: Why each interrupted or failed effect did not finish.
         lookups: The number of `FakeRecipient` lookups for each effect since its delivery.
-        faulted: The effects that triggered an injected fault.
+        faulted: The effects that met an error from `FakeRecipient.fail_next`.
         delayed: A job that still waits for a retry, a grace period or a limit.
     """
 
@@ -51,7 +51,7 @@ class State(msgspec.Struct, frozen=True):
         return (self.deliveries, self.phases, self.stops) == (other.deliveries, other.phases, other.stops)
 
     def count(self, key: Any) -> int:
-        """Return the total number of deliveries for an effect."""
+        """Return how many requests the fake providers performed for the effect with this key."""
         return sum(self.deliveries.get(key, []))
 
     def is_delivered(self, key: Any, ideal: State) -> bool:
@@ -77,14 +77,14 @@ class State(msgspec.Struct, frozen=True):
         return "rejected" if is_rejected and ideal.phases.get(key) != "accepted" else phase
 
     def explain(self, key: Any) -> str:
-        """Return the most specific known reason why an effect is incomplete."""
+        """Return a text for the test report that explains why the effect with this key did not finish."""
         if self.phases.get(key) != "intent" and key in self.faulted - {*self.stops, *self.deliveries}:
             return f"not retried after an injected fault; {self.describe_record(key)}"
         stops = (f"`recover` stops at {stop!r}: {self.errors[stop]}" for stop in self.stops)
         return self.errors.get(key) or next(stops, self.describe_record(key))
 
     def describe_record(self, key: Any) -> str:
-        """Describe the journal's record of an effect."""
+        """Return a text for the test report with the effect's status in the journal, such as "recorded as failed"."""
         return f"recorded as {self.phases[key]}" if key in self.phases else "the journal has no such effect"
 
 
@@ -120,7 +120,9 @@ def crash_violations(
 ) -> Iterator[tuple[str, Violation]]:
     """Yield `(category, Violation)` for each problem that one crash caused, such as a duplicated effect.
 
-    The module's docstring describes the four states that are compared.
+    It compares the state right after the crash (`crashed`) and after all restarts (`recovered`) with two runs that had
+    no crash. `baseline` is a run with the errors from `FakeRecipient.fail_next`, and `ideal` is one without them.
+    `point` and `number` identify the crash.
     """
     # An effect that is also uncertain in the baseline cannot explain a difference from the baseline.
     blocked_by = tuple(

@@ -1,4 +1,4 @@
-"""A manually advanced clock."""
+"""`ManualClock` and `fast_forward`, with which tests skip the time that jobs spend waiting."""
 
 from __future__ import annotations
 
@@ -104,5 +104,5 @@ def _check_progress(app: App, before: float) -> int:
 
 
 def is_duration(seconds: object) -> bool:
-    """Return whether `seconds` is a number within the range of the clock."""
+    """Return whether `seconds` is a number by which a `ManualClock` can move: about 292 years at most."""
     return isinstance(seconds, int | float) and abs(seconds) <= _SECONDS_MAX

@@ -1,4 +1,4 @@
-"""Crash testing: `crash_points`, `after_crash` and the checks that a scenario is testable."""
+"""Crash tests: `crash_points` kills a service at many points, and `after_crash` reproduces one of those crashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts the crash points of a scenario and kills its process at one of them."""
+"""Internal to `crash_points`: counts the places at which a service can crash, and kills it at one of them."""
 
 from __future__ import annotations
 

@@ -51,7 +51,10 @@ def reconciled_key(request: object) -> Key | None:
 
 
 def watch_log(callback: Callable[[str, dict[str, Any]], None]) -> None:
-    """Call `callback(event, fields)` for each log event that does not describe a record, whatever the log level."""
+    """Call `callback(event, fields)` for the journal's log events, whatever the log level.
+
+    Events that only report a stored record are left out.
+    """
     emit = EventLog.emit
 
     def watched_emit(self: EventLog, level: str, event: str, **fields: Any) -> None:
@@ -62,7 +65,7 @@ def watch_log(callback: Callable[[str, dict[str, Any]], None]) -> None:
 
 
 def active_keys() -> list[Key]:
-    """Return the keys of the effects that are executing in the current context."""
+    """Return the keys of the effects that the calling code is running inside. There are several if they are nested."""
     return [call.request.key for call in enclosing_calls()]
 
 

@@ -39,10 +39,14 @@ class ProcessResult(msgspec.Struct, frozen=True):
 
 
 def run_in_child(function: Callable[[Write], object], timeout: float, shared: Sequence[object] = ()) -> ProcessResult:
-    """Call `function` in a child process, then kill the child's whole process group.
+    """Call `function` in a child process for at most `timeout` seconds, then kill all processes that it started.
 
-    The status is 0 if the function returns. If it raises, the status is 1 and the output contains the traceback.
-    Without fork, the child imports modules again, and only the global variables that refer to `shared` are copied.
+    `function` receives a function with which it can send text to the parent. The result has that text as `output`, and
+    the exit `status`. The status is 0 if the function returns. If it raises, the status is 1 and the output has the
+    traceback.
+
+    On Windows, the child imports all modules again. Global variables keep their values only if those are listed in
+    `shared`.
     """
     with temporary_directory() as directory:
         path = directory / "output"  # a pipe would be held open by the child's own children
@@ -91,7 +95,7 @@ def _spawn(function: Callable[[Write], object], timeout: float, shared: Sequence
 
 
 def spawned_main() -> NoReturn:
-    """Run the function that the parent process pickled."""
+    """Run the pickled function that `run_in_child` has prepared. This is the child's entry point on Windows."""
     directory, timeout = Path(sys.argv[1]), float(sys.argv[2])
     del sys.argv[1:]
     output = _platform.open_file(str(directory / "output"), os.O_WRONLY | os.O_APPEND)

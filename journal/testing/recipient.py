@@ -1,4 +1,4 @@
-"""A fake external system whose state survives a crash of the service under test."""
+"""Fake providers for tests, whose counts of performed effects survive a crash of the service under test."""
 
 from __future__ import annotations
 
@@ -264,9 +264,9 @@ class RecipientState:
             return db.execute(statement, parameters).fetchall()
 
     def complete(self, db: sqlite3.Connection, request_id: int) -> int:
-        """Deliver a request that was left in transit, for example because its sender was killed.
+        """Let a request arrive at the fake provider, for example one that a killed sender left in transit.
 
-        Return its receipt number, or 0 if it was rejected.
+        Return the number of its receipt, or 0 if the provider rejected it.
         """
         request = db.execute("SELECT key, receipt FROM requests WHERE id = ?", (request_id,)).fetchone()
         if request is None:
@@ -283,7 +283,7 @@ class RecipientState:
         return int(receipt)
 
     def complete_pending(self, db: sqlite3.Connection, encoded_key: str | None = None) -> None:
-        """Deliver the requests that killed senders left in transit, for one key or for all keys."""
+        """Let the requests that killed senders left in transit arrive at the fake provider, for one key or for all."""
         query = "SELECT id FROM requests WHERE receipt IS NULL AND key = coalesce(?, key) ORDER BY id"
         for (request_id,) in db.execute(query, (encoded_key,)).fetchall():
             self.complete(db, request_id)
@@ -296,7 +296,7 @@ class RecipientState:
         self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, _platform.current_group(), is_done)
 
     def clear_faults(self) -> None:
-        """Discard the errors and crashes that were scheduled for testing."""
+        """Discard the errors that `FakeRecipient.fail_next` has scheduled."""
         self.execute("DELETE FROM faults")
 
     def faulted_keys(self) -> set[Key]:
@@ -308,19 +308,19 @@ class RecipientState:
         return [_decode(key) for (key,) in self.execute("SELECT key FROM requests ORDER BY id")]
 
     def set_reconciling(self, effect: Key, *, is_active: bool) -> None:
-        """Record that an effect's `reconcile` has started or finished."""
+        """Record that an effect's `reconcile` lookup has started or finished, to tell which effect calls `find`."""
         query = "INSERT INTO reconciling VALUES (?)" if is_active else "DELETE FROM reconciling WHERE effect = ?"
         self.execute(query, _encode(effect))
 
     def clear_reconciling(self) -> None:
-        """Discard the `reconcile` calls that a killed process left unfinished."""
+        """Forget which `reconcile` lookups are running, because a killed process cannot report that they ended."""
         self.execute("DELETE FROM reconciling")
 
     def counts(self, effect_key: Callable[[Key], Key]) -> Iterator[tuple[Key, int, int]]:
-        """Yield `(key, deliveries, lookups)` for each delivered key.
+        """Yield `(key, deliveries, lookups)` for each key for which the fake provider has performed a request.
 
-        `lookups` counts the calls of `find` that should have seen the delivery. Such a call came after the delivery. It
-        either asked for this key, or can only have come from the `reconcile` of the key's effect.
+        `deliveries` is how often it did so. `lookups` is how often `FakeRecipient.find` was called afterwards, either
+        for this key or by the `reconcile` function of this key's effect. Those lookups should have found the effect.
         """
         with self.transaction() as db:
             query = "SELECT key, count(*), min(lookups_before) FROM requests WHERE is_done GROUP BY key"

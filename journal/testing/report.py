@@ -1,4 +1,4 @@
-"""The result of `crash_points`."""
+"""`CrashReport` and `Violation`, which describe the problems that the crash test `crash_points` found."""
 
 from __future__ import annotations
 

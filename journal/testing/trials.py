@@ -1,6 +1,6 @@
-"""Runs trials.
+"""Internal to `crash_points`: runs the service under test once for each crash.
 
-A trial starts a scenario on a new journal, optionally crashes it, and restarts it until nothing changes.
+Each such trial starts the service on a new journal, optionally kills it, and restarts it until nothing changes.
 """
 
 from __future__ import annotations
@@ -131,9 +131,9 @@ class Runner(msgspec.Struct, frozen=True):
     def restart_until_stable(
         self, path: str, state: State, *, context: str, baseline: State | None = None
     ) -> tuple[State, bool]:
-        """Restart the scenario until it makes no progress, then deliver the requests that are still in transit.
+        """Restart the service under test until it makes no more progress, then let its late requests arrive.
 
-        Return the final state and whether the last restart left all outcomes unchanged.
+        Return the final state, and whether the last restart left all outcomes unchanged.
         """
         trace, is_stable = Trace(), False
         for _ in range(RESTARTS_MAX):
@@ -200,7 +200,7 @@ class Runner(msgspec.Struct, frozen=True):
 
 
 def fake_state(recipient: Recipient) -> RecipientState | None:
-    """Return the state of a `FakeRecipient`, or `None` for another kind of recipient."""
+    """Return the database behind a `FakeRecipient`, or `None` for any other fake provider."""
     return recipient._state if isinstance(recipient, FakeRecipient) else None  # noqa: SLF001 - private to this package
 
 

@@ -1,4 +1,8 @@
-"""A Django application that provides an `App` and a worker command. Requires the `django` extra."""
+"""Use durable jobs in a Django project. Requires the `django` extra.
+
+Add "journal.contrib.django" to `INSTALLED_APPS`. Declare handlers on `get_app()`, create jobs with `submit`, and run
+them with `manage.py journal_worker`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The application's configuration."""
+"""The Django `AppConfig` of `journal.contrib.django`."""
 
 import importlib
 
@@ -16,7 +16,10 @@ class JournalConfig(AppConfig):
     label = "effect_journal"
 
     def ready(self) -> None:
-        """Check the settings, and import the `jobs` module of each installed application."""
+        """Check `settings.JOURNAL`, and import each installed application's `jobs` module to declare its handlers.
+
+        Django calls this at startup.
+        """
         get_app()
         autodiscover_modules("jobs")
         if django.VERSION >= (6,):

@@ -1,4 +1,4 @@
-"""At-most-once LangGraph tools. Requires the `langgraph` extra."""
+"""Keep a LangGraph tool from running twice when a graph resumes after a crash. Requires the `langgraph` extra."""
 
 try:
     import langgraph.prebuilt  # noqa: F401 - for the message below

@@ -1,4 +1,4 @@
-"""Durable Pydantic AI agents. Requires the `pydantic-ai` extra."""
+"""Let Pydantic AI agents resume after a crash without repeating tool calls. Requires the `pydantic-ai` extra."""
 
 try:
     import pydantic_ai  # noqa: F401 - for the message below

@@ -12,12 +12,12 @@ from journal.contrib.django import get_app
 
 
 class Command(BaseCommand):
-    """Runs a worker for the project's app."""
+    """The command `manage.py journal_worker`, which runs the Django project's jobs."""
 
     help = "Run the project's jobs until SIGINT or SIGTERM."
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
-        """Declare the options."""
+        """Declare the command-line options of `manage.py journal_worker`."""
         parser.add_argument("--once", action="store_true", help="Exit when no work is due.")
         parser.add_argument(
             "--handler", action="append", metavar="NAME", help="Run only this handler's jobs. May be repeated."
@@ -30,7 +30,7 @@ class Command(BaseCommand):
     def handle(
         self, *, once: bool, handler: list[str] | None, concurrency: int | None, shutdown_timeout: float, **options: Any
     ) -> None:
-        """Run the jobs."""
+        """Run the project's jobs until SIGINT or SIGTERM. With `--once`, run those that are due and return."""
         app = get_app()
         if once and (handler or concurrency):
             raise CommandError("--once runs all due jobs; omit --handler and --concurrency")
