@@ -170,6 +170,5 @@ def _expected_count(key: Any, baseline: State, ideal: State) -> int:
     """Return the number of deliveries that an effect should have.
 
     This is its count in `ideal`, or in `baseline` if the effect runs only after an injected fault.
-        delayed: A job that still waits for a retry, a grace period or a limit.
     """
     return ideal.count(key) or (baseline.count(key) if key in baseline.phases else 0)
