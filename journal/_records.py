@@ -657,7 +657,7 @@ class WorkerRow(Stored, frozen=True):
 
     Attributes:
         opened_after: The last position of the log when the worker's process opened the app.
-        declared: The result of `declaration` for each of the app's effects and steps.
+        declared: The app's effects, steps and used limits, as in `AppContext.declared`.
         overdue: The `job_key` of each of its jobs that is past a `run_timeout`, or cancelled and still running.
         limits: The name, concurrency, rate and period of each of the app's limits.
         is_full: The value of `Store.is_full` in the worker's process.

@@ -435,7 +435,7 @@ class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_o
         table: The part of the journal that has the problem, such as `log`, `jobs`, `handlers` or `effects`.
         position: The number of the affected record, if there is a single one.
         kind: The type of problem. For a job, it is the reason with which the job would be parked, `raised` if its
-            handler would raise, or `stranded` if the code no longer has the wait that it is in. For an effect, it is
+            handler would raise, or `stranded` if the code has removed its wait or changed the sources. For an effect, it is
             `missing`, `duplicated`, `unknown` or `found`, which `App.audit` explains.
         handler: The name of the affected handler.
         id: The ID of the affected job.

@@ -14,6 +14,8 @@ from journal._core.jobs import intake, reading
 from journal._core.jobs.changes import Ending
 from journal._core.jobs.execution import CODE_REASONS, Execution
 from journal._core.jobs.queue import Claim
+from journal._core.jobs.topics import event_topic
+from journal._job_keys import topics_of
 from journal._records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row
 from journal.app.session import Session, Sessions
@@ -68,7 +70,7 @@ def _check_handlers(session: Session) -> Iterator[Finding]:
 def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
     job = row.record
     error = intake.find_error(session.ctx, session.app.handlers[job.handler], row, payload)
-    is_stranded = False
+    stranded = None
     if error is not None:
         ending = Ending(event="park", reason="invalid-operation", error=error)
     else:
@@ -79,7 +81,7 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
         else:
             runner.run()
         ending = runner.ending or Ending(event="release")
-        is_stranded = _has_left_wait(runner.execution, ending)
+        stranded = _find_stranded_wait(runner.execution, ending)
 
     if ending.event == "park" and job.status == "parked" and ending.reason not in CODE_REASONS:
         return None  # The code is not the cause.
@@ -89,10 +91,10 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
         kind, problem = ending.reason, f"{subject} would be parked ({ending.reason}): {ending.error}"
     elif ending.failures is not None:
         kind, problem = "raised", f"{subject} would raise {ending.error}"
-    elif is_stranded:
+    elif stranded is not None:
         kind = "stranded"
         problem = (
-            f"{subject} is waiting for {job.wait!r}, but the code no longer waits for that at this point; "
+            f"{subject} is waiting for {stranded!r}, but the code has removed that wait or changed its sources; "
             "restore the wait, and guard the change with app.patched()"
         )
     else:
@@ -100,10 +102,16 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
     return Finding("jobs", row.position or job.operation, problem, kind=kind, handler=job.handler, id=job.op_id)
 
 
-def _has_left_wait(trial: Execution, ending: Ending) -> bool:
-    """Return whether a job waits for a value, but its trial has completed or has met a new wait instead."""
-    job = trial.job
-    if job.reason != "event" or job.wait in trial.waits:
-        return False
-    recorded = {row.record.name for row in trial.calls.values() if row.record.kind == "wait"}
-    return ending.event == "complete" or not recorded.issuperset(trial.waits)
+def _find_stranded_wait(trial: Execution, ending: Ending) -> str | None:
+    """Return the name of a wait that the job is in, if its trial has changed that wait or has gone on without it."""
+    waited_for = set(topics_of(trial.job))
+    has_gone_on = ending.event == "complete" or bool(trial.new_waits)
+    for name, row in trial.calls.items():
+        call = row.record
+        if call.kind != "wait" or call.answer is not None:
+            continue
+        if waited_for.isdisjoint(call.sources or [event_topic(call.name)]):
+            continue
+        if name in trial.new_waits or (has_gone_on and name in trial.replay.unreached):
+            return call.name
+    return None

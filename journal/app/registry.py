@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
-from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration
+from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration, limit_declaration
 from journal._core.log.schemas import Schema
 from journal._core.maintenance.retention import Periods
 from journal._core.requests import Context
@@ -140,6 +140,7 @@ class Registry(msgspec.Struct):
         }
 
     def declarations(self) -> frozenset[str]:
-        """Return the result of `declaration` for each effect and step."""
+        """Return the result of `declaration` for each effect and step, and of `limit_declaration` for each used limit."""
         policies = [callee.policy for callee in self.callees.copy().values()]
-        return frozenset(declaration(each.kind, each.name, each.is_keyed, each.is_job_scoped) for each in policies)
+        functions = [declaration(each.kind, each.name, each.is_keyed, each.is_job_scoped) for each in policies]
+        return frozenset([*functions, *map(limit_declaration, self._limit_users.copy())])

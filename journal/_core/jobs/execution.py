@@ -73,6 +73,7 @@ class Execution(Recorder):
         limited_since: The place in line of the limited call for which the job was woken, until that call starts.
         uses: How often each call, or each name of a wait, was used in this execution.
         waits: The latest call that used each name of a wait.
+        new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
         patches: The answers that `App.patched` has chosen in this execution.
         has_returned: Whether the handler's own function has returned.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
@@ -106,6 +107,7 @@ class Execution(Recorder):
         self.limited_since = self.job.limited_since
         self.uses: Counter[Any] = Counter()
         self.waits: dict[str, Turn] = {}
+        self.new_waits: set[CallId] = set()
         self.patches: dict[str, bool] = {}
         self.has_returned = False
         self.is_dry = is_dry

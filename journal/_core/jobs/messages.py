@@ -8,8 +8,8 @@ from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import ValueRejectedError, decode_json
 from journal._core.jobs import reading
-from journal._core.jobs.states import combine, notify, supersede
-from journal._core.jobs.topics import event_topic
+from journal._core.jobs.states import change, combine, notify, supersede
+from journal._core.jobs.topics import event_topic, read_sources
 from journal._core.requests import Context, Steps
 from journal._limits import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import FINISHED, EventRecord, JobRecord, OutboxRow
@@ -59,9 +59,18 @@ def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:
     writes = [supersede(earlier or unstored, event.at, **fields)]
     if event_topic(event.name) in keys.topics_of(job):
         writes.append(notify(row, event.at))
+    elif _may_wait_with_new_code(reader, job, event.name):
+        writes.append(change(row, "wake", event.at))
     write = combine(writes)
     write.answer = event.value
     return write
+
+
+def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:
+    """Return whether a job waits for other values or jobs. Only a replay shows if a deployment has changed that."""
+    if job.status != "waiting" or job.reason not in ("event", "job") or keys.is_ready(job):
+        return False
+    return not job.gather or event_topic(name) not in read_sources(reader, job)
 
 
 def outbox_entry(name: reading.JobName, event: EventRecord) -> OutboxRow:

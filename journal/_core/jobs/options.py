@@ -108,7 +108,7 @@ class AppContext(msgspec.Struct, kw_only=True):
         was_restored: Whether the journal had ever been restored at that time.
         on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
-        declared: The result of `declaration` for each effect and step.
+        declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         permits: Numbers for the slots that this handle takes in limits.
         held_functions: The counts of the functions without limits that a `RetryAfter` held at `holds_read_at`.
     """
@@ -135,6 +135,11 @@ def declaration(kind: str, name: str, is_keyed: bool, is_job_scoped: bool) -> st
     if is_job_scoped:
         return f"{kind} {name!r} with scope='job'"
     return f"{kind} {name!r} {'with' if is_keyed else 'without'} key="
+
+
+def limit_declaration(name: str) -> str:
+    """Return the text by which a worker shows that one of its functions uses a limit."""
+    return f"limit {name!r}"
 
 
 def declares_effect(declared: Iterable[str], name: str) -> bool:

@@ -5,7 +5,7 @@ Each function handles a bounded batch, and returns the records that it has writt
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Mapping
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -16,7 +16,7 @@ from journal._core.effects.protocol import running_owner
 from journal._core.jobs import changes, children, intake, reading, topics
 from journal._core.jobs.history import History
 from journal._core.jobs.limits import Counts
-from journal._core.jobs.options import AppContext, HandlerSpec, declares_effect
+from journal._core.jobs.options import AppContext, HandlerSpec, declares_effect, limit_declaration
 from journal._core.jobs.pauses import read_pauses
 from journal._core.jobs.reading import first_rows
 from journal._core.jobs.states import appended, change, combine, supersede
@@ -88,8 +88,7 @@ def _check_sources(row: Row[JobRecord], now: int) -> Steps[Changed]:
 
 def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, frozenset[int]]:
     """Return the first source of a job's `wait_all` that is not ready, and the values that the job has used."""
-    (call,) = reader.get([keys.CALLS + keys.key_of(job) + keys.callee_key("wait", job.gather or b"")])
-    sources = topics.in_checking_order(call.record.sources if call else ())
+    sources = topics.in_checking_order(topics.read_sources(reader, job))
     history = History(job)
     if topics.event_names(sources):
         history.read(reader)
@@ -118,14 +117,13 @@ def review_limits(app: AppContext) -> Steps[Changed]:
 def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
     """Wake the jobs of `handlers` that wait for a limit or a paused effect which a deployment has removed.
 
-    It counts as removed if neither this app nor any live worker declares it.
+    It counts as removed if neither this app nor any live worker declares the effect, or uses the limit.
     """
-    held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.limits, app.declared)]
+    held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.declared)]
     if not held:
         return []
     for worker in (yield Read(lambda _: reading.read_workers(app.ctx.store))).values():
-        limits = [limit[0] for limit in worker.limits]
-        held = [topic for topic in held if not _is_declared(topic, limits, worker.declared)]
+        held = [topic for topic in held if not _is_declared(topic, worker.declared)]
     changed: Changed = []
     for topic in held:
         start: bytes | None = b""
@@ -143,11 +141,12 @@ def _held_topics(reader: Reader) -> list[bytes]:
     return [Topic.LIMIT + count for count in counts] + [Topic.RESUMPTION + name.encode() for name in effects]
 
 
-def _is_declared(topic: bytes, limits: Container[str], declared: Iterable[str]) -> bool:
+def _is_declared(topic: bytes, declared: Collection[str]) -> bool:
     if topic.startswith(Topic.RESUMPTION):
         return declares_effect(declared, topic[1:].decode())
     name, _ = keys.split_count_key(topic[1:])
-    return not name or name in limits  # A count without a name is a `RetryAfter`, which ends by itself.
+    # A count without a name is a `RetryAfter`, which ends by itself.
+    return not name or limit_declaration(name) in declared
 
 
 def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, reader: Reader, _: object) -> Write:

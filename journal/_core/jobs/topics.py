@@ -94,6 +94,12 @@ def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[by
     return ready
 
 
+def read_sources(reader: Reader, job: JobRecord) -> tuple[bytes, ...]:
+    """Read the sources of the `wait_all` that is a job's only wait."""
+    (call,) = reader.get([keys.CALLS + keys.key_of(job) + keys.callee_key("wait", job.gather or b"")])
+    return call.record.sources if call else ()
+
+
 def watch(topics: Iterable[bytes]) -> Write:
     """Return the write that makes the jobs in `topics` look for waiters when they finish. Other jobs read nothing."""
     return Write(rows=[(WATCHED + topic[1:], b"\x01") for topic in topics if topic.startswith(Topic.JOB)])

@@ -52,6 +52,7 @@ def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any,
         call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
     yield from execution.reach(turn, call)
     if known is None:
+        execution.new_waits.add(call_id(call))
         execution.stop_if_dry()
         call = _count_renames(execution, call)
     return execution.history.record_of(call) or call
@@ -201,6 +202,7 @@ def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs
         yield from execution.take_turn(turn, known)
         return target
     if known is None:
+        execution.new_waits.add(call_id(call))
         execution.stop_if_dry()
     if target is None:
         (target,) = yield from find([name])
@@ -239,6 +241,9 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
         for source in sources
     )
     if call.answer is None:
+        old, new = set(call.sources), set(wanted)
+        if old - new or (new - old and not needs_all):
+            execution.new_waits.add(call_id(call))
         if call.sources != wanted:
             yield from _record_sources(execution, call, wanted, jobs)
         chosen = yield from _gather(execution, turn, call, wanted, needs_all)

@@ -345,3 +345,78 @@ def test_check_reports_a_job_whose_wait_is_gone(site: Site, name: str | None, ex
     app = site.deploy()
     app.handler(name="fulfil")(lambda _: name and app.wait_for(name))
     assert findings(app) == expected
+
+
+def waiting_release(app: App, method: str, *names: str) -> Any:
+    """Declare a handler that waits for events, and for the job "c" if that is among `names`."""
+    child = app.handler(name="child")(lambda _: app.wait_for("never"))
+    child.submit(1, id="c")
+    sources = [child.job(name) if name == "c" else name for name in names]
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if method == "one":
+            app.wait_for(names[0]) if names != ("c",) else child.job("c").result()
+        else:
+            getattr(app, f"wait_{method}")("answers", sources)
+
+    return fulfil.submit(1, id="a")
+
+
+@pytest.mark.parametrize(
+    "old,new,is_stranded",
+    [
+        ("any a c", "any c a", False),
+        ("any a", "any b", True),
+        ("any a", "any a c", True),
+        ("any c", "all c", True),
+        ("all a c", "all a b c", False),
+        ("all a c", "all a", True),
+        ("one c", "one c", False),
+        ("one c", "one a", True),
+        ("one a", "one c", True),
+    ],
+)
+def test_check_reports_a_job_whose_wait_has_other_sources(site: Site, old: str, new: str, is_stranded: bool) -> None:
+    waiting_release(site.app, *old.split())
+    site.recover()
+    waiting_release(site.deploy(), *new.split())
+    assert findings(site.app) == [("a", "stranded")] * is_stranded
+
+
+@pytest.mark.parametrize("old,new", [("one a", "one b"), ("any c", "any b c"), ("all a c", "all b")])
+def test_delivery_wakes_a_job_that_older_code_left_waiting_for_something_else(site: Site, old: str, new: str) -> None:
+    waiting_release(site.app, *old.split())
+    site.recover()
+    job = waiting_release(site.deploy(), *new.split())
+    job.deliver("b")
+    site.recover()
+    assert status(job) == COMPLETED
+
+
+@pytest.mark.parametrize("on_handler", [False, True])
+def test_jobs_stop_waiting_for_a_limit_that_is_declared_but_no_longer_used(site: Site, on_handler: bool) -> None:
+    limited_release(site, site.app, "old", on_handler=on_handler).submit_all((name, 1) for name in "abc")
+    site.recover()
+    limited_release(site, site.deploy(), None)
+    site.app.limit("old", rate=(1, 86_400))
+    site.recover()
+    assert len(site.done) == 3
+
+
+@pytest.mark.parametrize("on_handler", [False, True])
+@pytest.mark.parametrize("change", ["by", "moved"])
+def test_line_of_a_limit_moves_on_after_its_use_has_changed(site: Site, on_handler: bool, change: str) -> None:
+    for is_new in (False, True):
+        app = site.deploy()
+        hourly = app.limit("hourly", rate=(1, 3600))
+        limit = hourly.by((lambda order: order) if is_new else (lambda order: 0))
+        if is_new and change == "moved":
+            (app.handler if on_handler else app.step)(name="other", limit=limit)(lambda order: None)
+            limit = None
+        charge = site.effect("charge", limit=None if on_handler else limit)
+        fulfil = app.handler(name="fulfil", limit=limit if on_handler else None)(lambda order: charge(order))
+        fulfil.submit_all((str(order), order) for order in range(1, 5))
+        site.recover()
+    site.run(until=3660)
+    assert len(site.done) == 4
