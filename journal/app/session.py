@@ -55,6 +55,8 @@ class Session:
         schedule_starts: The time after which each schedule has ticks.
         workers: The running workers of this process, including calls of `recover`.
         executing: The positions of the claims and stored calls that those workers are executing.
+        executing_by_owner: The `executing` of this session, and of earlier ones that a storage failure has closed.
+        has_failed: Whether `close_after_failure` was called.
         claim_lock: Held while a worker adds to `executing` or compares it with the journal.
         waiters: The callers of `Job.result`.
     """
@@ -79,6 +81,8 @@ class Session:
         self.schedule_starts: dict[str, int] = {}
         self.workers = workers
         self.executing: set[int] = set()
+        self.executing_by_owner = {self.ctx.store.owner: self.executing}
+        self.has_failed = False
         self.claim_lock = threading.Lock()
         self.waiters = Waiters(self.handle)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -157,6 +161,21 @@ class Session:
         if loop is not None:
             call_on_loop(loop, loop.stop)
 
+    def close_after_failure(self) -> None:
+        """Close the files without waiting for running calls, which may hang.
+
+        The owner stays alive until those calls have ended, so that their effects count as in flight and are not repeated.
+        """
+        if self.has_failed:
+            return
+        self.handle.begin_close(is_blocking=False)
+        if not self.handle.in_flight.unfinished():
+            self.close()
+        else:
+            self.handle.finish_close(linger=True)
+            threading.Thread(target=self.close, name="journal-close", daemon=True).start()
+        self.has_failed = True
+
 
 class Sessions:
     """Opens an app's session on first use in each process. `new_log` returns a log for the time before that."""
@@ -204,9 +223,15 @@ class Sessions:
 
     def _open(self, pid: int) -> Session:
         if broken := self._sessions.get(pid):
-            broken.close()
+            if broken.handle.in_flight.is_closing and not broken.has_failed:
+                broken.close()
+            else:
+                broken.close_after_failure()
         self.registry.check_types()
-        session = self._sessions[pid] = Session(self._open_journal(), self.registry, self.workers)
+        session = Session(self._open_journal(), self.registry, self.workers)
+        if broken and broken.has_failed:
+            session.executing_by_owner |= broken.executing_by_owner
+        self._sessions[pid] = session
         return session
 
     async def get_async(self) -> Session:

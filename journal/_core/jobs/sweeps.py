@@ -172,17 +172,17 @@ def next_timer(reader: Reader) -> int | None:
     return None
 
 
-def rescue(ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Container[int]) -> Steps[Changed]:
+def rescue(ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]) -> Steps[Changed]:
     """Release or park the jobs that are claimed but no longer running.
 
-    Their owner is dead or silent, or it is this handle and the position of the claim is not in `executing`.
+    Their owner is dead or silent, or `executing` has that owner but not the position of the claim.
     """
     changed: Changed = []
     alive: dict[int, bool] = {}
     for row in (yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))):
         job: JobRecord = row.record
-        if job.owner == ctx.store.owner:
-            if changes.claim_position(row) in executing:
+        if job.owner in executing:
+            if changes.claim_position(row) in executing[job.owner]:
                 continue
             ending = changes.release(job)
         elif job.handler in handlers or job.status == "cancelled":

@@ -183,9 +183,11 @@ class Dispatcher:
         shift = self._shift
         if shift is not None and shift.session is not self._sessions.current():
             self._collect()
-            if self._slots.tasks or self._is_stopping:
+            if self._is_stopping:
                 return shift
-            self._endings.clear()  # Their owner has ended, so the jobs are rescued.
+            for ended in self._endings:  # The new handle rescues these jobs.
+                ended.task.session.executing.discard(ended.task.position)
+            self._endings.clear()
         session = self._sessions.get()
         if shift is None or (shift.session, shift.version) != (session, session.version):
             session.handle.check_writable()
@@ -268,7 +270,8 @@ class Dispatcher:
     def _collect(self) -> None:
         for ended in self._slots.collect():
             session, runner = ended.task.session, ended.task.runner
-            if runner is not None and ended.ending is not None:
+            is_current = self._shift is not None and session is self._shift.session
+            if is_current and runner is not None and ended.ending is not None:
                 self._endings[ended] = changes.end_quickly(runner.execution.claim, ended.ending, session.ctx.now())
             else:
                 session.executing.discard(ended.task.position)

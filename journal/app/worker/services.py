@@ -178,7 +178,7 @@ class Services:
         if self._ctx.postponed:
             session.handle.commit_unsent()
         with session.claim_lock:
-            has_rescued = self._sweep(sweeps.rescue(self._ctx, self._queue.handlers, session.executing))
+            has_rescued = self._sweep(sweeps.rescue(self._ctx, self._queue.handlers, session.executing_by_owner))
         if session.app.limits:
             has_rescued |= self._sweep(sweeps.free_slots_of_dead_owners(session.app))
         return has_rescued

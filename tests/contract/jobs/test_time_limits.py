@@ -81,3 +81,27 @@ def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App
         if cause != "cancelled":
             assert job.result(TIMEOUT_SECONDS) == "answer"
     assert (socket.count, [record.phase for record in app.journal.effects()]) == (1, ["accepted"])
+
+
+@pytest.mark.lmdb
+def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(site: Site) -> None:
+    app = site.deploy(concurrency=3)
+    socket, busy = BlockingStub("answer"), BlockingStub()
+    fetch = app.effect(name="fetch", key=lambda: "feed", idempotent=True, run_timeout=0.01)(lambda: socket())
+    poll = app.handler(name="poll")(lambda _: fetch())
+    work = app.handler(name="work")(lambda _: busy())
+    hung, interrupted = poll.submit(1, id="hung"), work.submit(1, id="interrupted")
+
+    with app.worker():
+        try:
+            socket.wait_until_entered()
+            busy.wait_until_entered()
+            app.journal._store._environment.closed_reason = "a commit failed"
+            busy.open()
+            assert interrupted.result(TIMEOUT_SECONDS) == "proof"
+            later = poll.submit(1, id="later")
+            wait_until(lambda: status(later) == ("waiting", "in-flight"))
+            assert (status(hung), socket.count) == (("running", None), 1)
+        finally:
+            socket.open()
+        wait_until(lambda: site.clock.advance(1) or status(hung) == status(later) == COMPLETED)
