@@ -629,7 +629,8 @@ class EffectCall(msgspec.Struct):
                 yield from self._stay_open(state, action, absence, retry_at=retry_at)
                 return None
             cause = entry.error if self.supervisor else None  # A job never saw the exception, so keep it visible.
-            outcome = follow(attempt, UNCERTAIN, ctx.now(), VIA_RECONCILE, error=cause)
+            grace = entry.grace if self.supervisor and reconcile is None else 0  # Only a lookup waits for it to pass.
+            outcome = follow(attempt, UNCERTAIN, ctx.now(), VIA_RECONCILE, error=cause, grace=grace)
 
         try:
             settled = _state_after((yield advance(state, [entry, outcome] if is_probe else [outcome], _OUTCOME)))

@@ -13,7 +13,7 @@ import msgspec
 
 from journal import _job_keys as keys, _records as records, _store as store
 from journal._codec.keys import decode_key
-from journal._core.effects.ledger import is_open, read_effect
+from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs import reading, topics
 from journal._core.jobs.limits import Counts, has_just_joined
 from journal._core.jobs.pauses import replace_pause
@@ -172,10 +172,10 @@ def _finish(
     writes = []
     quiet_times = {}
     if not is_settled and not job.is_new:
-        for call, state in _open_effects(reader, job):
+        for call, state in _unsettled_effects(reader, job):
             quiet_times[Topic.SETTLEMENT + call.record.key] = _quiet_at(state.record, at)
             # A cancelled job's failed idempotent effect stays as it is, so that other callers can retry it.
-            if event == "complete" or state.record.phase is not records.FAILED:
+            if is_open(state) and (event == "complete" or state.record.phase is not records.FAILED):
                 writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
     pending = {topic: time for topic, time in quiet_times.items() if time > at}
     if job.order and not keys.is_behind(job):
@@ -186,14 +186,14 @@ def _finish(
     return [change(row, event, at, is_behind=False, **fields), *writes]
 
 
-def _open_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[EffectEntry]]]:
+def _unsettled_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[EffectEntry]]]:
     calls = [call for call in reading.read_calls(reader, job) if call.record.kind == "effect"]
     states = reading.read_effects(reader, [call.record.key for call in calls])
-    return [(call, state) for call, state in zip(calls, states, strict=True) if state and is_open(state)]
+    return [(call, state) for call, state in zip(calls, states, strict=True) if state and may_still_happen(state)]
 
 
 def _quiet_at(entry: EffectEntry, now: int) -> int:
-    """Return when the request of an open effect can no longer arrive."""
+    """Return when the request of an open or uncertain effect can no longer arrive."""
     if entry.phase is records.INTENT:
         return max(now, entry.not_after) + entry.grace
     return entry.at + entry.grace

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final
 
 from journal import _job_keys as keys, _store as store
-from journal._core.effects.ledger import is_open, read_effect
+from journal._core.effects.ledger import may_still_happen, read_effect
 from journal._core.effects.protocol import running_owner
 from journal._core.jobs import changes, children, intake, reading, topics
 from journal._core.jobs.history import History
@@ -270,7 +270,7 @@ class TopicPoller:
                 if not (yield Read(lambda reader: reader.get([keys.pause_key("effect", subject.decode())])))[0]:
                     return (yield from self._wake(prefix))
             case Topic.SETTLEMENT:
-                if not is_open((yield Read(partial(read_effect, encoded_key=subject)))):
+                if not may_still_happen((yield Read(partial(read_effect, encoded_key=subject)))):
                     return (yield from self._note_settled(prefix, kind + subject))
             case Topic.DESCENDANTS:
                 yield from children.cancel_descendants(self._ctx, first)

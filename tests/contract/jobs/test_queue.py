@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, JobCancelledError, NotPerformed, Retry
-from tests.support.service import COMPLETED, Site, status
+from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
+from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -269,6 +269,23 @@ def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: 
 
     assert (status(second), site.admin.status().needs_operator) == (COMPLETED, False)
     assert (charge(1), send.count) == (None, 3)
+
+
+@pytest.mark.parametrize("end", ["grace", "resolution"])
+def test_cancelled_job_holds_its_order_value_while_its_uncertain_request_may_arrive(site: Site, end: str) -> None:
+    send = Stub(TimeoutError(), None)
+    charge = site.app.effect(name="charge", grace=600)(lambda: send())
+    first, second = submit_each(site.app.handler(name="work", ordered_by=lambda _: 0)(lambda _: charge()), 1, 2)
+    site.recover()
+    assert status(first) == ("parked", "uncertain")
+    first.cancel()
+    site.recover(after=599)
+    assert status(second) == ("pending", None)
+
+    if end == "resolution":
+        site.admin.resolve(("work", 1, first.id, "charge"), Accepted(None), **BY)
+    site.recover(after=1 if end == "grace" else 0)
+    assert status(second) == COMPLETED
 
 
 def test_job_that_did_nothing_yet_releases_its_order_value_at_once(site: Site, app: App) -> None:
