@@ -300,6 +300,8 @@ class EffectDefinition(StepDefinition):
         key = self._key_for(arguments, None)
         encoded, request = self._encode(arguments)
         call = self._new_call(self._hide_secrets(arguments, session.ctx), key, run, arguments.__getitem__, request)
+        for hook in session.direct_call_hooks.copy():
+            hook(self.function.name, call.encoded_key)
         yield from self._warn_if_blocking()
         return (yield from direct.DirectCall(session.app, call, self.policy, encoded, arguments).run())
 

@@ -34,6 +34,8 @@ DirectBuild = Callable[[Session], Steps[Any]]
 _LOOP_MANY_CALLS: Final = 10_000
 _LOOP_SEVERAL_CALLS: Final = 5
 _LOOP_SECONDS: Final = 5
+_LOOP_CANCELLATIONS: Final = 3
+"""If each call is in a new task, the sign of a loop is that the calls go on after this many cancellations."""
 _LOOP_PAUSE_SECONDS: Final = 1
 """How long each further call takes. No exception ends such a loop, so it can only be slowed down."""
 
@@ -48,7 +50,9 @@ class JobScope(msgspec.Struct):
         tasks: The tasks of those branches.
         all_tasks: All tasks of an async handler.
         is_closed: Whether the handler and its branches can make no more calls.
-        is_looping: Whether a branch keeps catching the suspension and calling again.
+        is_looping: Whether the handler has failed to unwind after its suspension, so that its calls are slowed down.
+        on_late_call: Called for each call after the suspension.
+        cancellations: How often the worker has cancelled the handler's task, because it did not unwind.
         is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
     """
 
@@ -63,15 +67,19 @@ class JobScope(msgspec.Struct):
     all_tasks: HandlerTasks = msgspec.field(default_factory=HandlerTasks)
     is_closed: bool = False
     is_looping: bool = False
+    on_late_call: Callable[[], None] = lambda: None
+    cancellations: int = 0
     is_leaving_hooks: bool = False
+    _calls_after_cancellations: int = 0
 
     def call(self, build: JobBuild) -> Any:
         """Run a call in this thread. Calls nested inside it do not belong to the job."""
-        if self._detect_loop():
-            if current_task() is None:
+        turn = self.new_turn(is_async=False)
+        if self.execution.endings:
+            self._note_late_call()
+            if self.is_looping and current_task() is None:
                 time.sleep(_LOOP_PAUSE_SECONDS)
             raise self._suspension()
-        turn = self.new_turn(is_async=False)
         steps = self._enter(build, turn)
         token = _current.set(_InsideCall(self.sessions))
         try:
@@ -82,11 +90,12 @@ class JobScope(msgspec.Struct):
 
     async def call_async(self, build: JobBuild) -> Any:
         """Run a call for the current task."""
-        if self._detect_loop():
-            await asyncio.sleep(_LOOP_PAUSE_SECONDS)
-            raise self._suspension()
         execution = self.execution
         turn = self.new_turn(is_async=True)
+        if execution.endings:
+            self._note_late_call()
+            await asyncio.sleep(_LOOP_PAUSE_SECONDS if self.is_looping else 0)
+            raise self._suspension()
         steps = self._enter(build, turn)
         execution.running.add(turn)  # The generator starts in a later iteration of the loop.
         token = _current.set(_InsideCall(self.sessions))
@@ -102,28 +111,30 @@ class JobScope(msgspec.Struct):
             execution.running.discard(turn)
             execution.replay.end(turn)
 
-    def _detect_loop(self) -> bool:
-        """Count a call. If its branch keeps calling after the suspension, park the job and return true."""
-        execution = self.execution
-        if not execution.endings:
-            return False
-        now = self.session.ctx.monotonic()
-        count, since = _late_calls.get((0, now))
-        _late_calls.set((count + 1, since))
-        if count < _LOOP_MANY_CALLS and (count < _LOOP_SEVERAL_CALLS or now < since + _LOOP_SECONDS):
-            return False
-        if not self.is_looping:
-            job = execution.job
+    def _note_late_call(self) -> None:
+        """Count a call after the suspension. Park the job if the handler keeps making them."""
+        if not self.is_looping and self._detect_loop():
+            job = self.execution.job
             error = RuntimeError(
                 f"handler {job.handler!r} keeps catching the BaseException that suspends its job, and calling again; "
                 "catch only Exception, and with tenacity, retry only on retry_if_exception_type()"
             )
-            execution.park("failed", error)
+            self.execution.park("failed", error)
             self.is_looping = True
             self.session.handle.log.emit(
                 "error", "suspension_caught", handler=job.handler, op_id=job.op_id, error=str(error)
             )
-        return True
+        self.on_late_call()
+
+    def _detect_loop(self) -> bool:
+        now = self.session.ctx.monotonic()
+        count, since = _late_calls.get((0, now))
+        _late_calls.set((count + 1, since))
+        if self.cancellations >= _LOOP_CANCELLATIONS and not self.is_closed:
+            self._calls_after_cancellations += 1
+        if self._calls_after_cancellations >= _LOOP_SEVERAL_CALLS:
+            return True
+        return count >= _LOOP_MANY_CALLS or (count >= _LOOP_SEVERAL_CALLS and now >= since + _LOOP_SECONDS)
 
     def new_turn(self, *, is_async: bool) -> Turn:
         """Return the turn for a call by the current task or thread."""
@@ -154,6 +165,7 @@ class JobScope(msgspec.Struct):
 
     def _suspension(self) -> Suspended:
         """Return the exception that unwinds a branch. asyncio would otherwise log it as never retrieved."""
+        self.all_tasks.note_suspension()
         task = current_task()
         if task is not None and task is not self.main:
             task.add_done_callback(_ignore_exception)

@@ -58,6 +58,7 @@ class Session:
         executing_by_owner: The `executing` of this session, and of earlier ones that a storage failure has closed.
         has_failed: Whether `close_after_failure` was called.
         claim_lock: Held while a worker adds to `executing` or compares it with the journal.
+        direct_call_hooks: Called with the name and the encoded key of each direct call of an effect, before it starts.
         waiters: The callers of `Job.result`.
     """
 
@@ -84,6 +85,7 @@ class Session:
         self.executing_by_owner = {self.ctx.store.owner: self.executing}
         self.has_failed = False
         self.claim_lock = threading.Lock()
+        self.direct_call_hooks: list[Callable[[str, bytes], None]] = []
         self.waiters = Waiters(self.handle)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_lock = threading.Lock()

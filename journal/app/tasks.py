@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
+import sys
+import time
 from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any, Final
@@ -14,6 +17,8 @@ Task = asyncio.Task[Any]
 _EVENT_WAIT: Final = asyncio.Event.wait.__code__
 _SLEEP: Final = asyncio.sleep.__code__
 _TO_THREAD: Final = asyncio.to_thread.__code__
+_UNWIND_SECONDS: Final = 1
+"""How long a suspension may take to pass from a call to the tasks that await it."""
 
 
 class HandlerTasks:
@@ -27,6 +32,7 @@ class HandlerTasks:
         self._in_call: set[Task | None] = set()
         self._creators: dict[Task, Task | None] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._suspended_at = -math.inf
 
     def start(self, main: Task) -> None:
         """Track the handler's own task, which is the current one, and the tasks that inherit its context."""
@@ -52,7 +58,16 @@ class HandlerTasks:
     def add(self, task: Task) -> None:
         """Track a task that the current task has created, until it is done."""
         self._creators[task] = asyncio.current_task(task.get_loop())
-        task.add_done_callback(self._creators.pop)
+        task.add_done_callback(self._remove)
+
+    def note_suspension(self) -> None:
+        """Note that a call raises `Suspended`. asyncio should not log that for the tasks that it passes through."""
+        self._suspended_at = time.monotonic()
+
+    def _remove(self, task: Task) -> None:
+        del self._creators[task]
+        if time.monotonic() < self._suspended_at + _UNWIND_SECONDS and not task.cancelled():
+            task.exception()
 
     def may_call(self) -> bool:
         """Return whether a task may make another call although none of the calls in progress returns."""
@@ -80,6 +95,18 @@ _tracker: Final[ContextVar[HandlerTasks | None]] = ContextVar("journal_tasks", d
 def describe_task(task: Task) -> str:
     """Return the names of a task and of its coroutine."""
     return f"{task.get_name()} ({getattr(task.get_coro(), '__qualname__', 'unknown')})"
+
+
+def application_function(task: Task, handler_module: str) -> str | None:
+    """Return the name of the innermost coroutine of a task that does not belong to Python or an installed library."""
+    for coroutine in reversed(list(_await_chain(task))):
+        code = coroutine.cr_code
+        package = coroutine.cr_frame.f_globals.get("__name__", "").partition(".")[0]
+        is_installed = "site-packages" in code.co_filename or "dist-packages" in code.co_filename
+        is_library = is_installed or package == "journal" or package in sys.stdlib_module_names
+        if not is_library or package == handler_module.partition(".")[0]:
+            return str(code.co_qualname)
+    return None
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:

@@ -172,7 +172,9 @@ def next_timer(reader: Reader) -> int | None:
     return None
 
 
-def rescue(ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]) -> Steps[Changed]:
+def rescue(
+    ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]
+) -> Steps[Changed]:
     """Release or park the jobs that are claimed but no longer running.
 
     Their owner is dead or silent, or `executing` has that owner but not the position of the claim.

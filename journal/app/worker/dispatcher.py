@@ -290,7 +290,7 @@ class Dispatcher:
         with session.claim_lock:
             outcome = session.run(steps)
             for claim in outcome.claims:
-                runner = Runner(self._sessions, session, claim, lambda: self._is_stopping)
+                runner = Runner(self._sessions, session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
                 work = runner.run_async if runner.is_async else runner.run
                 slots.add(Task(session, claim.row.position, work, runner.is_async, runner))
         if outcome.claims:

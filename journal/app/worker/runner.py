@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, cast
 
 from journal._codec.payloads import ValueRejectedError
-from journal._core.jobs.changes import Ending
+from journal._core.jobs.changes import Ending, end_execution
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.queue import Claim
 from journal._core.jobs.reading import info_of
@@ -21,7 +21,7 @@ from journal._limits import VALUE_BYTES_MAX
 from journal._runtime.threads import call_on_loop
 from journal.app.scope import JobScope, enter_job
 from journal.app.session import Session, Sessions
-from journal.app.tasks import describe_task
+from journal.app.tasks import Task, application_function, describe_task
 from journal.errors import error_text, mark_misuse, traceback_text
 
 _STUCK_SECONDS: Final = 5
@@ -31,7 +31,8 @@ _STUCK_SECONDS: Final = 5
 class Runner:
     """Runs the handler of one claim, and leaves the outcome in `ending` for the dispatcher to commit.
 
-    An exception such as `SystemExit` is raised again after `ending` is set.
+    An exception such as `SystemExit` is raised again after `ending` is set. `is_inline` means that a plain handler
+    runs in the dispatcher's own thread.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class Runner:
         is_stopping: Callable[[], bool],
         *,
         is_dry: bool = False,
+        is_inline: bool = False,
     ) -> None:
         self.ending: Ending | None = None
         self._sessions = sessions
@@ -49,8 +51,10 @@ class Runner:
         self._claim = claim
         self._is_stopping = is_stopping
         self._is_dry = is_dry
+        self._is_inline = is_inline
         self._definition = session.registry.handlers[claim.row.record.handler]
         self.is_async = self._definition.function.is_async
+        self._direct_calls: dict[str, set[bytes]] = {}
         self._reset(is_repeat=False)
 
     def _reset(self, *, is_repeat: bool) -> None:
@@ -58,10 +62,11 @@ class Runner:
         handler = session.app.handlers[row.record.handler]
         self.execution = Execution(session.app, handler, row, self._is_stopping, is_dry=self._is_dry)
         self.execution.on_suspend = self._note_suspension
-        self._scope = JobScope(self._sessions, session, self.execution, os.getpid())
+        self._scope = JobScope(self._sessions, session, self.execution, os.getpid(), on_late_call=self._note_late_call)
         self._is_repeat = is_repeat
         self._result: bytes | None = None
         self._suspended_at: float | None = None
+        self._dropped: list[str] = []
 
     def _begin(self) -> Steps[Any]:
         has_history = self._claim.has_history or self._is_repeat
@@ -137,14 +142,45 @@ class Runner:
         return bool(scope.has_branches or self.execution.replay.required or scope.unstarted() or self._will_repeat())
 
     async def _finish_async(self) -> Ending:
+        sleepers = self._find_sleepers()
         if self._scope.unstarted():
             await asyncio.sleep(0)  # A coroutine that belongs to a task must not be closed before the task starts.
         self._end_calls()
-        ending = self.ending = await self._session.run_async(self.execution.finish(self._result))
+        ending = await self._session.run_async(self.execution.finish(self._result))
+        if (sleepers or self._dropped) and (ending.event == "complete" or _is_durable_wait(ending)):
+            await self._check_sleepers(sleepers)
+            ending = self.execution.ending(self._result)
+        self.ending = ending
         if ending.event != "complete":  # The handler had no chance to cancel its tasks, and a replay starts new ones.
             for task in self._scope.tasks:
                 call_on_loop(task.get_loop(), task.cancel)
         return ending
+
+    def _find_sleepers(self) -> dict[Task, tuple[str, float]]:
+        """Return the sleeping tasks that might make a call afterwards, each with its function and its delay."""
+        if self._is_dry:
+            return {}
+        module = getattr(self._definition.function.call, "__module__", None) or ""
+        sleepers = {}
+        for task, delay in self._scope.all_tasks.sleeps().items():
+            name = application_function(task, module)
+            if name or task in self._scope.tasks:
+                sleepers[task] = (name or describe_task(task), delay)
+        return sleepers
+
+    async def _check_sleepers(self, sleepers: dict[Task, tuple[str, float]]) -> None:
+        """Park the job unless the handler has stopped its sleeping tasks. That can take a moment to reach them."""
+        if sleepers:
+            short = [delay for _, delay in sleepers.values() if delay <= TIMER_SECONDS]
+            await asyncio.wait(sleepers, timeout=QUIET_SECONDS + max(short, default=0))
+        self._dropped += [name for task, (name, _) in sleepers.items() if not _was_stopped(task)]
+        if self._dropped:
+            error = RuntimeError(
+                f"handler {self.execution.job.handler!r} returned or started to wait while {self._dropped[0]} was in "
+                "asyncio.sleep(), so that task's later calls would be lost; await the task and use app.sleep_async() "
+                "in it, or cancel it in a finally block"
+            )
+            self._fail(mark_misuse(error))
 
     def _end_calls(self) -> None:
         """Park a job that is about to wait with an async call that it never awaited, and close such calls."""
@@ -163,6 +199,9 @@ class Runner:
     def _in_job(self) -> Iterator[None]:
         """Make this the current job, and turn the handler's exception into an ending."""
         enter_job(self._scope)
+        hooks = self._session.direct_call_hooks
+        if is_tested := self._session.registry.replays and not self._is_dry:
+            hooks.append(self._check_direct_call)
         try:
             yield
         except BaseException as error:
@@ -172,6 +211,23 @@ class Runner:
             self._note(error)
         finally:
             self._scope.is_closed, self._scope.is_leaving_hooks = True, False
+            if is_tested:
+                hooks.remove(self._check_direct_call)
+
+    def _check_direct_call(self, name: str, key: bytes) -> None:
+        """In a test, park the job if its second run calls an effect directly, under another key than the first run.
+
+        A thread without a copied context cannot be traced to its job, so this works only if no other job is running.
+        """
+        if not self._is_repeat:
+            self._direct_calls.setdefault(name, set()).add(key)
+        elif name in self._direct_calls and key not in self._direct_calls[name] and len(self._session.executing) == 1:
+            error = RuntimeError(
+                f"effect {name!r} was called outside the job's context with a new key in each execution, so every "
+                "replay would repeat it; use asyncio.to_thread() or copy_context().run, and make random values in a step"
+            )
+            self.execution.park("diverged", error)
+            raise mark_misuse(error)
 
     @contextlib.contextmanager
     def _hooks(self) -> Iterator[None]:
@@ -218,6 +274,7 @@ class Runner:
             self._session.handle.log.emit("warning", "handler_raised", **fields, traceback=traceback)
             self._scope.is_leaving_hooks = True  # Like `around_job`, an error hook may submit a job.
             self._session.app.on_error(error, execution.claim)
+            self._scope.is_leaving_hooks = False
 
     def _keep(self, value: Any) -> None:
         if names := self._scope.unstarted():
@@ -234,15 +291,40 @@ class Runner:
     # A suspension ends the branch that meets it. The handler may be waiting for that branch, as with `Queue.join`.
 
     def _note_suspension(self) -> None:
-        scope, endings = self._scope, self.execution.endings
+        endings = self.execution.endings
         if len(endings) == 1 and _is_durable_wait(endings[0]):
             self._report_sleeping_tasks()
+        self._watch_unwinding()
+
+    def _note_late_call(self) -> None:
+        execution = self.execution
+        self._watch_unwinding()
+        if self._is_inline and not self.is_async and self._scope.is_looping and not execution.running:
+            # The dispatcher cannot park the job, because its thread is in the handler's loop.
+            self._session.run(_commit_ending(execution))
+
+    def _watch_unwinding(self) -> None:
+        scope = self._scope
         if self._suspended_at is not None or not scope.has_branches:
             return
         self._suspended_at = self._session.ctx.monotonic()
         if isinstance(scope.main, asyncio.Task):
             loop = scope.main.get_loop()
-            call_on_loop(loop, loop.call_later, QUIET_SECONDS, _cancel_if_stuck, scope, scope.main)
+            call_on_loop(loop, loop.call_later, QUIET_SECONDS, self._cancel_if_stuck, scope, scope.main)
+
+    def _cancel_if_stuck(self, scope: JobScope, task: Task) -> None:
+        if scope.is_closed:
+            return
+        if not scope.execution.running:
+            self._dropped += [name for name, delay in self._find_sleepers().values() if delay > TIMER_SECONDS]
+            scope.cancellations += 1
+            task.cancel()
+        task.get_loop().call_later(QUIET_SECONDS, self._cancel_if_stuck, scope, task)
+
+    def abandon(self) -> Ending:
+        """Return the ending of a job whose handler is stuck. The handler may be in a loop, so slow down its calls."""
+        self._scope.is_looping = True
+        return self.execution.ending()
 
     def is_stuck(self) -> bool:
         """Return whether the job was suspended long ago and makes no call, but the handler has still not unwound."""
@@ -255,12 +337,15 @@ class Runner:
         return self._session.ctx.monotonic() > self._suspended_at + _STUCK_SECONDS
 
 
-def _cancel_if_stuck(scope: JobScope, task: asyncio.Task[Any]) -> None:
-    if scope.is_closed:
-        return
-    if not scope.execution.running:
-        task.cancel()
-    task.get_loop().call_later(QUIET_SECONDS, _cancel_if_stuck, scope, task)
+def _commit_ending(execution: Execution) -> Steps[None]:
+    yield end_execution(execution.claim, execution.ending(), execution.ctx.now())
+
+
+def _was_stopped(task: Task) -> bool:
+    """Return whether a task was cancelled, or has ended without making another call."""
+    if not task.done():
+        return task.cancelling() > 0
+    return task.cancelled() or not isinstance(task.exception(), Suspended)
 
 
 def _is_durable_wait(ending: Ending) -> bool:

@@ -244,7 +244,7 @@ class Services:
             if task.runner.is_stuck():
                 job = execution.job
                 self._session.handle.log.emit("warning", "handler_abandoned", handler=job.handler, op_id=job.op_id)
-                self._slots.abandon(task, execution.ending())
+                self._slots.abandon(task, task.runner.abandon())
         return False
 
     def list_workers(self) -> bool:

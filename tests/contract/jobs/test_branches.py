@@ -3,18 +3,23 @@
 import asyncio
 import contextlib
 import contextvars
+import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
+import anyio
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
 from journal._core.jobs import replay
 from journal.app import scope
+from journal.app.worker import runner
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
-from tests.support.threads import TIMEOUT_SECONDS, wait_until
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until
 
 
 @pytest.mark.parametrize("kind", ["step", "effect"])
@@ -544,25 +549,173 @@ def test_call_after_a_short_asyncio_sleep_is_not_dropped(site: Site, app: App, s
 
 
 @pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("waits", [False, True])
-@pytest.mark.parametrize("seconds", [0.01, 3600])
-def test_task_that_keeps_sleeping_is_dropped_with_a_warning(
-    site: Site, monkeypatch: pytest.MonkeyPatch, seconds: float, waits: bool
+@pytest.mark.parametrize(
+    "style,seconds", [(style, 3600) for style in ("forget", "wait", "gather", "stuck", "main")] + [("forget", 0.01)]
+)
+def test_job_is_parked_instead_of_dropping_a_sleeping_task(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, style: str, seconds: float
 ) -> None:
     monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    remind = site.async_effect("remind")
     tasks = []
 
-    async def heartbeat() -> None:
-        while tasks:  # noqa: ASYNC110 - the mistake under test
+    async def remind_later() -> None:
+        for _ in range(10_000):
+            await asyncio.sleep(seconds)
+        await remind()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if style in ("gather", "stuck"):
+            await asyncio.gather(remind_later(), app.wait_for_async("approval"), return_exceptions=style == "stuck")
+        elif style == "main":
+            tasks.append(asyncio.ensure_future(app.wait_for_async("approval")))
+            await remind_later()
+        else:
+            tasks.append(asyncio.create_task(remind_later()))
+        if style == "wait":
+            await app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == ("parked", "failed")
+    assert "remind_later" in job.info().error
+    assert "app.sleep_async" in job.info().error
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("style", ["cancelled", "nested", "stopped", "library"])
+def test_sleeping_task_that_loses_no_call_does_not_park_the_job(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, style: str, waits: bool
+) -> None:
+    monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    charge = site.async_effect("charge")
+    tasks = []
+
+    async def heartbeat(seconds: float) -> None:
+        while tasks:  # noqa: ASYNC110 - a common way to write it
             await asyncio.sleep(seconds)
 
-    @site.app.handler
+    async def supervise() -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(heartbeat(60))
+
+    @app.handler
     async def fulfil(order: int) -> None:
-        tasks.append(asyncio.create_task(heartbeat()))
-        if waits:
-            await site.app.wait_for_async("approval")
+        start: Any = {
+            "cancelled": lambda: heartbeat(60),
+            "nested": supervise,
+            "stopped": lambda: heartbeat(0.01),
+            "library": lambda: anyio.sleep(60),
+        }
+        tasks.append(asyncio.create_task(start[style]()))
+        try:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                await charge()
+            if waits:
+                await app.wait_for_async("approval")
+        finally:
+            if style == "stopped":
+                tasks.clear()
+            elif style != "library":
+                tasks[0].cancel()
 
     job = fulfil.submit(1, id="a")
     site.recover()
     assert status(job) == (("waiting", "event") if waits else COMPLETED)
-    assert "heartbeat" in site.logger.only("task_dropped").values["task"]
+    if style == "library":
+        assert "sleep" in site.logger.only("task_dropped").values["task"]
+
+
+@pytest.mark.usefixtures("impatient")
+def test_suspension_of_a_task_that_is_never_awaited_is_not_logged(
+    site: Site, app: App, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def approve() -> None:
+        await asyncio.ensure_future(app.wait_for_async("approval"))
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.wait([asyncio.create_task(approve())])
+
+    fulfil.submit(1, id="a")
+    assert site.recover().waiting == 1
+    site.close()
+    gc.collect()
+    assert "never retrieved" not in caplog.text
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("branch", ["task", "thread"])
+def test_recover_returns_if_a_handler_keeps_catching_the_suspension_of_new_branches(
+    site: Site, monkeypatch: pytest.MonkeyPatch, branch: str
+) -> None:
+    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    if branch == "thread":
+        monkeypatch.setattr(runner, "_STUCK_SECONDS", 0.05)
+    app = site.deploy(concurrency=2)
+    may_end, has_ended = threading.Event(), threading.Event()
+
+    def plain(order: int) -> None:
+        with contextlib.suppress(BaseException):
+            app.sleep("survey", 60)
+        with ThreadPoolExecutor(1) as pool:
+            while not may_end.is_set():
+                pool.submit(contextvars.copy_context().run, app.sleep, "survey", 60).exception()
+        has_ended.set()
+
+    async def coroutine(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                await asyncio.create_task(app.sleep_async("survey", 60))
+        has_ended.set()
+
+    job = app.handler(name="fulfil")(coroutine if branch == "task" else plain).submit(1, id="a")
+    try:
+        BackgroundCall(site.recover).result()
+    finally:
+        may_end.set()
+    assert has_ended.wait(TIMEOUT_SECONDS)
+    assert status(job) == (("parked", "failed") if branch == "task" else ("waiting", "sleep"))
+
+
+def test_job_is_parked_while_its_handler_loops_in_the_thread_of_recover(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scope, "_LOOP_SECONDS", 0)
+    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    may_end = threading.Event()
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        while not may_end.is_set():
+            with contextlib.suppress(BaseException):
+                app.sleep("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    recovery = BackgroundCall(site.recover)
+    try:
+        wait_until(lambda: status(job) == ("parked", "failed"))
+    finally:
+        may_end.set()
+    recovery.result()
+
+
+@pytest.mark.parametrize("is_random", [False, True])
+def test_unit_test_finds_a_random_key_in_a_thread_outside_the_job(tmp_path: Path, is_random: bool) -> None:
+    app, sent = App("unused"), []
+
+    @app.effect(key=lambda token: token)
+    def send(token: str) -> None:
+        sent.append(token)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        with ThreadPoolExecutor() as pool:
+            pool.submit(send, uuid4().hex if is_random else "fixed")
+
+    with app.override(tmp_path / "journal", concurrency=1, replay=True):
+        job = fulfil.submit(1, id="a")
+        app.recover()
+        assert (status(job), len(sent)) == (DIVERGED if is_random else COMPLETED, 1)

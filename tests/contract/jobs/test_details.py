@@ -542,7 +542,7 @@ def test_task_of_a_completed_job_is_not_cancelled(site: Site, app: App) -> None:
     async def mail_and_clean_up() -> None:
         await mail()
         has_mailed.set()
-        await until(lambda: "completed" in site.done)
+        await asyncio.to_thread(wait_until, lambda: "completed" in site.done)
 
     @app.handler
     async def fulfil(order: int) -> None:
