@@ -75,7 +75,7 @@ class JobScope(msgspec.Struct):
     def call(self, build: JobBuild) -> Any:
         """Run a call in this thread. Calls nested inside it do not belong to the job."""
         turn = self.new_turn(is_async=False)
-        if self.execution.endings:
+        if self.execution.is_suspended():
             self._note_late_call()
             if self.is_looping and current_task() is None:
                 time.sleep(_LOOP_PAUSE_SECONDS)
@@ -92,7 +92,7 @@ class JobScope(msgspec.Struct):
         """Run a call for the current task."""
         execution = self.execution
         turn = self.new_turn(is_async=True)
-        if execution.endings:
+        if execution.is_suspended():
             self._note_late_call()
             await asyncio.sleep(_LOOP_PAUSE_SECONDS if self.is_looping else 0)
             raise self._suspension()

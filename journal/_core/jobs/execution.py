@@ -333,9 +333,13 @@ class Execution(Recorder):
         (current,) = yield Read(lambda reader: reader.get([JOBS + self.key]), basis=set())
         self.check_claim(current)
 
+    def is_suspended(self) -> bool:
+        """Return whether something has asked to end the execution without a result."""
+        return bool(self.endings)
+
     def check(self) -> None:
         """Raise `Suspended` if the execution is ending or the worker is shutting down."""
-        if self.endings or self._has_ended:
+        if self.is_suspended() or self._has_ended:
             raise Suspended
         if self.is_stopping():
             raise self.suspend(Ending(event="release"))

@@ -113,13 +113,13 @@ _LIMITED: Final = _FLOW | {"call limits": True, "handler limit": True}
 
 JOB_BUGS: Final = {
     "intent ignores the claim": Bug(Execution, "guards", lambda *_: {}, "claim|finished job", {"cancel-races": 0.5}),
-    "suspension can be caught": Bug(Execution, "check", _do_nothing, "after its suspension"),
+    "suspension can be caught": Bug(Execution, "is_suspended", lambda *_: False, "after its suspension"),
     "delivery does not wake the job": Bug(
         topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}
     ),
     "cancelled intent stays open": Bug(
         jobs,
-        "_open_effects",
+        "_unsettled_effects",
         _do_nothing,
         "not reconciled",
         {"reply-lost": 0.8, "cancel-races": 0.5, "orders": 5, "steps": 500, "kill": 0, "resolve": 0},
