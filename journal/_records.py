@@ -297,8 +297,9 @@ class JobRecord(Stored, frozen=True, tag=7):
         accepted: Replays need not reach the calls that started at or before this position.
         has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
-        root: The position of the operation of the job's oldest ancestor, or 0 if it has no parent. It is -1 if the
-            job or that ancestor is a tick or an outbox entry from before the confirmation of a restore.
+        root: The position of the operation of the first job in the chain of jobs that submitted this one, as children or
+            in any other way; 0 if no job did. It is -1 if the chain starts with a tick or an outbox entry from before the
+            confirmation of a restore.
         cancels_children: Whether the job's descendants still have to be cancelled.
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
@@ -681,7 +682,7 @@ class OutboxRow(Stored, frozen=True):
 
     `Handler.submit` adds the end of a delay as `not_before`, and the `labels` of its `handler`. If `event` is set, the
     entry is not an operation, but a value with that name and `event_id` for the job of `handler` and `op_id`.
-    `trace` is the W3C `traceparent` of the code that enqueued it, if its logger supplied one.
+    `trace` is the W3C `traceparent` of the code that enqueued it, if its logger supplied one. `root` is as in `JobRecord`.
     """
 
     stream: str
@@ -696,6 +697,7 @@ class OutboxRow(Stored, frozen=True):
     event: str | None = None
     event_id: str | None = None
     trace: str = ""
+    root: int = 0
 
 
 class MoveRow(Stored, frozen=True):

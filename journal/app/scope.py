@@ -81,7 +81,7 @@ class JobScope(msgspec.Struct):
                 time.sleep(_LOOP_PAUSE_SECONDS)
             raise self._suspension()
         steps = self._enter(build, turn)
-        token = _current.set(_InsideCall(self.sessions))
+        token = _current.set(_InsideCall(self.sessions, self.execution))
         try:
             return self._unwrap(self.session.run(steps))
         finally:
@@ -98,7 +98,7 @@ class JobScope(msgspec.Struct):
             raise self._suspension()
         steps = self._enter(build, turn)
         execution.running.add(turn)  # The generator starts in a later iteration of the loop.
-        token = _current.set(_InsideCall(self.sessions))
+        token = _current.set(_InsideCall(self.sessions, execution))
         try:
             with self.all_tasks.calling():
                 return self._unwrap(await self.session.runtime.driver().run_detached(steps))
@@ -186,6 +186,7 @@ class _InsideCall(msgspec.Struct, frozen=True):
     """Marks the code of an effect, step or lookup of a job."""
 
     sessions: Sessions
+    execution: Execution
 
 
 _current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal_job", default=None)
@@ -211,6 +212,15 @@ def acting_scope(sessions: Sessions) -> JobScope | None:
     """Act like `job_scope`, but return `None` for the end of an `around_job` hook."""
     scope = job_scope(sessions)
     return None if scope is None or scope.is_leaving_hooks else scope
+
+
+def caller_root(sessions: Sessions) -> int:
+    """Return the `JobRecord.root` for a job that the current code submits, even from an effect, a step or a hook."""
+    current = _current.get()
+    if current is None or current.sessions is not sessions:
+        return 0
+    job = current.execution.job
+    return job.root or job.operation
 
 
 def require_job(sessions: Sessions, method: str) -> JobScope:

@@ -31,12 +31,13 @@ Item = tuple[str, Any]
 
 
 class Submitter(msgspec.Struct, frozen=True):
-    """Appends operations for one handler. `schema` encodes them."""
+    """Appends operations for one handler. `schema` encodes them, and `root` is their `JobRecord.root`."""
 
     ctx: Context
     hooks: Hooks
     handler: HandlerSpec
     schema: Schema
+    root: int
 
     def submit(
         self,
@@ -52,7 +53,7 @@ class Submitter(msgspec.Struct, frozen=True):
         not_before = self._end_of(delay)
         op_ids, drafts = append.encode_operations(self.schema, self.handler.stream, items)
         labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
-        commit = _Commit(self.handler, not_before, labels, parent, calls)
+        commit = _Commit(self.handler, not_before, self.root, labels, parent, calls)
         stream = self.handler.stream
         results = yield from append.append(
             self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
@@ -77,6 +78,7 @@ class Submitter(msgspec.Struct, frozen=True):
                 not_before=not_before,
                 handler=self.handler.name,
                 labels=self._labels(payload),
+                root=self.root,
             )
             for op_id, (payload, _) in drafts.items()
         ]
@@ -177,6 +179,7 @@ class _Commit(msgspec.Struct, frozen=True):
 
     handler: HandlerSpec
     not_before: int
+    root: int
     labels: dict[str, Labels]
     parent: Execution | None
     calls: dict[str, CallRecord] | None
@@ -208,12 +211,12 @@ class _Commit(msgspec.Struct, frozen=True):
     def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:
         identity = (operation.stream, operation.epoch, operation.op_id)
         records: list[SubmissionRecord | LabelRecord] = []
-        submission = SubmissionRecord(*identity, at=operation.at, number=number, not_before=self.not_before)
+        submission = SubmissionRecord(
+            *identity, at=operation.at, number=number, not_before=self.not_before, root=self.root
+        )
         if self.parent is not None:
-            job = self.parent.job
-            family = {"parent": self.parent.key, "parent_id": job.op_id, "root": job.root or job.operation}
-            records.append(msgspec.structs.replace(submission, **family))
-        elif self.not_before:
+            records.append(msgspec.structs.replace(submission, parent=self.parent.key, parent_id=self.parent.job.op_id))
+        elif self.not_before or self.root:
             records.append(submission)
         if labels := self.labels[operation.op_id]:
             records.append(LabelRecord(self.handler.name, *identity, at=operation.at, number=number, labels=labels))

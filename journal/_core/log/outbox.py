@@ -191,10 +191,10 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
 def _job_options(
     operation: OperationRecord, number: int, entry: OutboxRow, lost_until: int
 ) -> Iterator[SubmissionRecord | LabelRecord]:
-    """Yield the records for an entry's delay and labels, and for its job if that may have run before a restore."""
+    """Yield the records for an entry's delay and labels, and for its `root`, which tells whether a restore affects it."""
     identity = (operation.stream, operation.epoch, operation.op_id)
     not_before = entry.not_before if entry.not_before > operation.at else 0
-    root = restores.BEFORE_RESTORE if entry.at <= lost_until else 0
+    root = restores.BEFORE_RESTORE if entry.at <= lost_until else entry.root
     if not_before or root:
         yield SubmissionRecord(*identity, at=operation.at, not_before=not_before, root=root)
     if entry.labels:

@@ -100,3 +100,35 @@ def test_replay_enqueues_no_second_value(cluster: Site, is_random: bool, reason:
     job = work.submit(1, id="w")
     cluster.run()
     assert (job.info().reason, status(chat)) == (reason, ("waiting", "event"))
+
+
+@pytest.mark.parametrize("source", ["transaction", "effect", "async effect", "transaction in an effect"])
+def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster: Site, source: str) -> None:
+    app = cluster.app
+    charge = cluster.effect("charge")
+    charge.reconcile(lambda: "found")
+    pay = app.handler(name="pay")(lambda _: charge())
+
+    def submit(order: str) -> None:
+        with connect(cluster.location) as connection:
+            pay.submit(1, id=order, connection=connection if "transaction" in source else None)
+
+    @app.effect
+    async def submit_async(order: str) -> None:
+        await pay.submit_async(1, id=order)
+
+    @app.handler
+    async def fulfil(order: str) -> None:
+        if source == "async effect":
+            await submit_async(order)
+        else:
+            await asyncio.to_thread(submit if source == "transaction" else in_effect, order)
+
+    in_effect = app.effect(idempotent=True)(submit)
+    fulfil.submit("old", id="old")
+    mark_restored(cluster.location)
+    app.journal.confirm_restored()
+    cluster.clock.advance(1)
+    fulfil.submit("new", id="new")
+    cluster.run()
+    assert (pay.job("old").result(0), pay.job("new").result(0), cluster.done) == ("found", None, ["charge"])
