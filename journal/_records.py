@@ -391,6 +391,7 @@ class CallRecord(Stored, frozen=True, tag=8):
             indexes into `sources`; for a `patch`, `deliver`, `cancel` or `retry`, 0 or 1; for a `submit`, the epoch.
             It is empty after a timeout.
         checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
+        value_hash: For a `submit` or `deliver`, the digest of the value's JSON.
     """
 
     job: bytes
@@ -422,6 +423,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     sources: tuple[bytes, ...] = ()
     answer: tuple[int, ...] | None = None
     checked_restore: int = 0
+    value_hash: bytes = b""
 
 
 class EventRecord(Stored, frozen=True, tag=9):

@@ -106,7 +106,7 @@ class Handler(Generic[Operation, Returned, Result]):
         Submitting an equal value with the same `id` again changes nothing, so it is safe to retry the call.
 
         If you call this inside another handler, without `connection`, the new job is a *child* of that handler's job. A
-        replay of that job then neither submits again nor compares the value.
+        replay of that job does not submit again. If it has another value, that job is parked as `diverged`.
 
         If several handlers were declared with the same `stream`, each gets its own job. If the app's `retention` has
         deleted an earlier job with this `id`, nothing runs, and the returned job's methods raise `JobNotFoundError`.
@@ -350,7 +350,7 @@ class Job(Generic[Result]):
         - There is no `id`, and a wait of this name has already timed out.
 
         If another handler calls this, its replays get the same answer and deliver nothing. They must pass the same
-        `id`.
+        `id` and value.
 
         Args:
             name: The name that the handler passes to `wait_for`.
@@ -396,7 +396,9 @@ class Job(Generic[Result]):
         self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, turn: Turn | None
     ) -> Steps[bool]:
         event = messages.new_event(session.ctx, name, value, event_id)
-        action = self._action(execution, turn, "deliver", event)
+        action = Action()
+        if execution is not None and turn is not None:
+            action = RecordedAction(execution, turn, "deliver", self._name, event, value_type=type(value))
         return (yield from action.run(self._apply(partial(_deliver, event), action, session, execution)))
 
     def _outbox_entry(
@@ -404,7 +406,8 @@ class Job(Generic[Result]):
     ) -> Steps[list[OutboxRow]]:
         event = messages.new_event(session.ctx, name, value, event_id)
         if execution is not None and turn is not None:
-            yield from RecordedAction(execution, turn, "deliver", self._name, event).before_enqueue()
+            action = RecordedAction(execution, turn, "deliver", self._name, event, value_type=type(value))
+            yield from action.before_enqueue()
         return [] if execution is not None and execution.is_dry else [messages.outbox_entry(self._name, event)]
 
     def retry(self, *, accept_changes: bool = False) -> bool:
@@ -470,15 +473,10 @@ class Job(Generic[Result]):
     def _start_change(
         self, kind: CallKind, change: _Change, session: Session, execution: Execution | None, turn: Turn | None
     ) -> Steps[bool]:
-        action = self._action(execution, turn, kind)
+        action = Action()
+        if execution is not None and turn is not None:
+            action = RecordedAction(execution, turn, kind, self._name)
         return action.run(self._apply(change, action, session, execution))
-
-    def _action(
-        self, execution: Execution | None, turn: Turn | None, kind: CallKind, event: EventRecord | None = None
-    ) -> Action:
-        if execution is None or turn is None:
-            return Action()
-        return RecordedAction(execution, turn, kind, self._name, event)
 
     def _apply(self, change: _Change, action: Action, session: Session, execution: Execution | None) -> Steps[bool]:
         if execution is not None and execution.is_dry:

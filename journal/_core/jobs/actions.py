@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from journal._codec.keys import encode_key
+from journal._core.jobs import messages
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.reading import JobName
 from journal._core.jobs.recording import Update
 from journal._core.jobs.replay import Missing, Turn, call_id, first_position
 from journal._core.requests import Steps
 from journal._records import CallKind, CallRecord, EventRecord
-from journal._store import Decision, Reader, Write
+from journal._store import Decision, Reader, Write, digest
 from journal.errors import JobNotFoundError, mark_misuse
 
 Decide = Callable[[Reader], tuple[Write, bool]]
@@ -45,21 +46,31 @@ class Action:
 
 
 class RecordedAction(Action):
-    """An action that a handler takes. `event` is the value that it delivers, if any."""
+    """An action that a handler takes. `event` is the value that it delivers, if any, and has the type `value_type`."""
 
     def __init__(
-        self, execution: Execution, turn: Turn, kind: CallKind, target: JobName, event: EventRecord | None = None
+        self,
+        execution: Execution,
+        turn: Turn,
+        kind: CallKind,
+        target: JobName,
+        event: EventRecord | None = None,
+        *,
+        value_type: type = object,
     ) -> None:
         self._execution = execution
         self._turn = turn
         self._target = target
+        self._event = event
+        self._value_type = value_type
         path = [target.handler, target.op_id]
-        event_id = ""
+        event_id, value_hash = "", b""
         if event is not None:
             path.append(event.name)
-            event_id = event.id or ""
+            event_id, value_hash = event.id or "", digest(event.value or b"")
         number = execution.count_use((kind, *path, event_id))
-        self._call = execution.new_call(turn, kind, encode_key((*path, event_id, number)), "/".join(path))
+        key = encode_key((*path, event_id, number))
+        self._call = execution.new_call(turn, kind, key, "/".join(path), value_hash=value_hash)
 
     def run(self, act: Steps[bool]) -> Steps[bool]:
         """Return the recorded answer if there is one. Otherwise run `act`, and record its answer."""
@@ -110,6 +121,7 @@ class RecordedAction(Action):
     def _reach(self) -> Steps[None]:
         """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
         execution, turn, call = self._execution, self._turn, self._call
+        yield from self._check_value()
         yield from execution.reach(turn, call)
         if execution.history.record_of(call) is None and self._find_replaced():
             yield from execution.replay.catch_up(turn)
@@ -118,13 +130,26 @@ class RecordedAction(Action):
                 raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
         yield from execution.take_turn(turn, call)
 
+    def _check_value(self) -> Steps[None]:
+        """Park the job if it has delivered another value under this ID. A new field with a default is no change."""
+        execution, call = self._execution, self._call
+        known = execution.history.record_of(call)
+        if self._event is None or known is None or known.value_hash == call.value_hash:
+            return
+        if known.answer == (0,) or not self._is_checked(known):
+            return
+        if not (yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)):
+            raise execution.reject_changed_value(call)
+
+    def _is_checked(self, recorded: CallRecord) -> bool:
+        """Return whether a replay has to make a recorded delivery in the same way."""
+        execution = self._execution
+        is_accepted = first_position(execution.calls[call_id(recorded)]) <= execution.job.accepted
+        return execution.handler.on_diverged == "park" and not recorded.pinned and not is_accepted
+
     def _find_replaced(self) -> CallRecord | None:
         """Return a recorded delivery to the same job and name that the execution has not reached."""
-        execution = self._execution
-        if execution.handler.on_diverged != "park":
-            return None
-        for other in execution.replay.unreached.copy().values():
-            is_similar = other.kind == "deliver" and other.name == self._call.name and not other.pinned
-            if is_similar and first_position(execution.calls[call_id(other)]) > execution.job.accepted:
+        for other in self._execution.replay.unreached.copy().values():
+            if other.kind == "deliver" and other.name == self._call.name and self._is_checked(other):
                 return other
         return None

@@ -305,6 +305,14 @@ class Execution(Recorder):
             return self.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))
         return self.back_off(self.handler.retry, 1, error, has_stalled=True)
 
+    def reject_changed_value(self, call: CallRecord) -> Suspended:
+        """Park the job because a submission or delivery has the ID of a recorded one, but not its value."""
+        error = RuntimeError(
+            f"the replay has reached {describe_call(call)}, but with another value; derive each ID from its item, "
+            "and get lists, times and random values in a step; to keep the first value, retry with accept_changes=True"
+        )
+        return self.park("diverged", error)
+
     # The claim
 
     def remember(self, row: Row[CallRecord]) -> None:

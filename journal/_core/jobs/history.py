@@ -11,7 +11,7 @@ from journal._core.jobs import reading, topics
 from journal._core.jobs.options import declaration
 from journal._core.jobs.replay import CallId, Replay, call_id, first_position
 from journal._job_keys import key_of
-from journal._records import CallRecord, JobRecord
+from journal._records import CallRecord, JobRecord, OperationRecord
 from journal._store import STEPS, Reader, Row, shorten
 
 
@@ -23,6 +23,7 @@ class History:
         results: By call, the row of the effect's last event, of the step's result or of the finished job that it
             waited for, as of the start of the execution.
         last_wait: The wait that earlier executions started last, or `None`.
+        submitted: By stream and ID, the operations that the job has submitted. They are read only if one has changed.
     """
 
     def __init__(self, job: JobRecord) -> None:
@@ -30,6 +31,7 @@ class History:
         self.results: dict[CallId, Row[Any]] = {}
         self.inbox = topics.Inbox(key_of(job))
         self.last_wait: CallRecord | None = None
+        self.submitted: dict[str, dict[str, OperationRecord]] = {}
         self._job = job
         self._by_arguments: dict[tuple[str, bytes | None], list[CallRecord]] = {}
 

@@ -6,11 +6,11 @@ from typing import Any
 
 from journal import _job_keys as keys
 from journal._codec.keys import check_name
-from journal._codec.payloads import ValueRejectedError, decode_json
+from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.jobs import reading
 from journal._core.jobs.states import change, combine, notify, supersede
 from journal._core.jobs.topics import event_topic, read_sources
-from journal._core.requests import Context, Steps
+from journal._core.requests import Context, Read, Steps
 from journal._limits import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import FINISHED, EventRecord, JobRecord, OutboxRow
 from journal._store import Decision, Reader, Row, Write
@@ -42,6 +42,25 @@ def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
     if write.records:
         return True
     return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
+
+
+def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_type: type) -> Steps[bool]:
+    """Return whether a job has the value of `event`, if its stored value is read as `value_type` with its defaults."""
+
+    def read(reader: Reader) -> Row[EventRecord] | None:
+        (job,) = reading.find_jobs(reader, [name])
+        if job is None:
+            return None
+        return reader.get([keys.event_key(keys.key_of(job.record), event.name, event.id)])[0]
+
+    row = yield Read(read)
+    if row is None or not row.record.value:
+        return False
+    load = ctx.codec.of(value_type, "value").load
+    try:
+        return ctx.codec.fingerprint(load(row.record.value)) == ctx.codec.fingerprint(load(event.value or b""))
+    except TypeMismatchError:
+        return False
 
 
 def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:

@@ -10,14 +10,14 @@ from typing import Any
 import msgspec
 
 from journal import _job_keys as keys, _store as store
-from journal._codec.keys import encode_key
+from journal._codec.keys import decode_key, encode_key
 from journal._core.jobs import intake, reading
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.options import HandlerSpec
 from journal._core.jobs.recording import Update
 from journal._core.jobs.replay import Turn, call_id
 from journal._core.jobs.states import combine
-from journal._core.log import append
+from journal._core.log import append, tombstones
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch
@@ -28,6 +28,7 @@ from journal._store import Conflict, Decision, Reader, Receipt, Write
 
 Item = tuple[str, Any]
 """A valid ID and its operation."""
+_Drafts = dict[str, append.Draft]
 
 
 class Submitter(msgspec.Struct, frozen=True):
@@ -39,32 +40,34 @@ class Submitter(msgspec.Struct, frozen=True):
     schema: Schema
     root: int
 
-    def submit(
-        self,
-        items: Sequence[Item],
-        delay: Any,
-        parent: Execution | None = None,
-        calls: dict[str, CallRecord] | None = None,
-    ) -> Steps[list[int]]:
-        """Append operations atomically, and return the epoch of each. See `Handler.submit_all`.
+    def submit(self, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
+        """Append operations atomically, and return the epoch of each. See `Handler.submit_all`."""
+        epochs = yield from self._append(self._encode(items), delay)
+        return [epochs[op_id] for op_id, _ in items]
+
+    def _encode(self, items: Sequence[Item]) -> _Drafts:
+        return append.encode_operations(self.schema, self.handler.stream, items)[1]
+
+    def _append(
+        self, drafts: _Drafts, delay: Any, parent: Execution | None = None, calls: dict[str, CallRecord] | None = None
+    ) -> Steps[dict[str, int]]:
+        """Append operations, and return their epochs by ID.
 
         If the `parent` job submits them, `calls` has the `CallRecord` for each ID, to commit with its operation.
         """
         not_before = self._end_of(delay)
-        op_ids, drafts = append.encode_operations(self.schema, self.handler.stream, items)
         labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
         commit = _Commit(self.handler, not_before, self.root, labels, parent, calls)
         stream = self.handler.stream
         results = yield from append.append(
             self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
         )
-        epochs = {result.op_id: result.epoch for result in results}
-        return [epochs[op_id] for op_id in op_ids]
+        return {result.op_id: result.epoch for result in results}
 
     def outbox_entries(self, items: Sequence[Item], delay: Any) -> Steps[list[OutboxRow]]:
         """Return the entries with which `Handler.submit_all` enqueues operations."""
         not_before = self._end_of(delay)
-        _, drafts = append.encode_operations(self.schema, self.handler.stream, items)
+        drafts = self._encode(items)
         (retired,) = yield Read(lambda reader: reader.get([keys.RETIRED + self.handler.name.encode()]), basis=set())
         if retired:
             raise _retired(self.handler)
@@ -96,13 +99,13 @@ class Submitter(msgspec.Struct, frozen=True):
         return ()
 
     def submit_children(self, execution: Execution, turn: Turn, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
-        """Act like `submit` in a job. A replay writes and compares nothing."""
-        calls, replayed = yield from self.keep_to_path(execution, turn, items)
-        new = [item for item in items if item[0] not in replayed]
+        """Act like `submit` in a job. A replay writes nothing."""
+        drafts = self._encode(items)
+        calls, replayed = yield from self.keep_to_path(execution, turn, drafts)
+        new = {op_id: draft for op_id, draft in drafts.items() if op_id not in replayed}
         if new:
             execution.stop_if_dry()
-            epochs = yield from self.submit(new, delay, execution, calls)
-            by_id = {op_id: epoch for (op_id, _), epoch in zip(new, epochs, strict=True)}
+            by_id = yield from self._append(new, delay, execution, calls)
             existing = [
                 Update(calls[op_id], {"answer": (epoch,)})
                 for op_id, epoch in by_id.items()
@@ -128,7 +131,7 @@ class Submitter(msgspec.Struct, frozen=True):
 
     def before_enqueue(self, execution: Execution, turn: Turn, items: Sequence[Item]) -> Steps[None]:
         """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""
-        calls, _ = yield from self.keep_to_path(execution, turn, items)
+        calls, _ = yield from self.keep_to_path(execution, turn, self._encode(items))
         execution.stop_if_dry()
         unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
         if unrecorded:
@@ -137,24 +140,44 @@ class Submitter(msgspec.Struct, frozen=True):
             yield from execution.confirm_claim()
 
     def keep_to_path(
-        self, execution: Execution, turn: Turn, items: Sequence[Item]
+        self, execution: Execution, turn: Turn, drafts: _Drafts
     ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
         """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
         stream = self.handler.stream
-        calls = {op_id: execution.new_call(turn, "submit", encode_key((stream, op_id)), stream) for op_id, _ in items}
+        calls = {}
+        for op_id, (payload, _) in drafts.items():
+            key = encode_key((stream, op_id))
+            calls[op_id] = execution.new_call(turn, "submit", key, stream, value_hash=store.digest(payload))
+            # This precedes `reach`, which lets other branches submit.
+            yield from self._check_value(execution, calls[op_id], op_id, drafts[op_id])
         replayed = set()
         for op_id, call in calls.items():
             if execution.replay.reach(call_id(call)) and _epoch_of(execution, call):
                 replayed.add(op_id)
         unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
         if unknown and (execution.replay.required or execution.replay.skippable):
-            for op_id in (yield Read(partial(_without_operation, stream=stream, op_ids=unknown)))[:1]:
+            existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
+            for op_id in [op_id for op_id in unknown if op_id not in existing][:1]:
                 yield from execution.check_path(turn, f"submit {op_id!r} to {stream!r}", calls[op_id])
         for call in list(calls.values())[-1:]:
             yield from execution.take_turn(turn, call)
         if len(replayed) < len(calls):
             execution.replay.give_way(turn)
         return calls, replayed
+
+    def _check_value(self, execution: Execution, call: CallRecord, op_id: str, draft: append.Draft) -> Steps[None]:
+        """Park the job if it has submitted another operation under this ID. A new field with a default is no change."""
+        known = execution.replay.required.get(call_id(call))
+        if known is None or known.value_hash == call.value_hash:
+            return
+        stream, submitted = self.handler.stream, execution.history.submitted
+        if stream not in submitted:
+            recorded = [row.record for row in execution.calls.copy().values()]
+            op_ids = [str(decode_key(each.key)[1]) for each in recorded if (each.kind, each.name) == ("submit", stream)]
+            submitted[stream] = yield Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
+        operation = submitted[stream].get(op_id)  # If it is missing, it may be in the outbox.
+        if operation is None or not append.is_repeat(self.schema, operation, draft):
+            raise execution.reject_changed_value(call)
 
 
 def _epoch_of(execution: Execution, call: CallRecord) -> int:
@@ -163,11 +186,12 @@ def _epoch_of(execution: Execution, call: CallRecord) -> int:
     return known.answer[0] if known and known.answer else 0
 
 
-def _without_operation(reader: Reader, stream: str, op_ids: list[str]) -> list[str]:
+def _read_operations(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, OperationRecord]:
+    """Read those of some operations that exist, by ID."""
     epoch = read_epoch(reader, stream).number
     wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
     found = reading.get_all(reader, wanted.values())
-    return [op_id for op_id, key in wanted.items() if found[key] is None]
+    return {op_id: tombstones.operation_of(row).record for op_id, key in wanted.items() if (row := found[key])}
 
 
 def _retired(handler: HandlerSpec) -> ValueError:

@@ -31,7 +31,7 @@ EPOCHS_CACHED_MAX: Final = 16_384
 A cache miss only makes `append` try its write a second time.
 """
 
-_Draft = tuple[bytes, Any]
+Draft = tuple[bytes, Any]
 """An operation's payload, and the value decoded from it."""
 _Result = Committed | AlreadyCommitted
 
@@ -44,7 +44,7 @@ Commit = Callable[[_Request, list[OperationRecord]], Steps[_store.Receipt | _sto
 class Encoded(msgspec.Struct, frozen=True):
     """Operations for `append` that are already encoded, by op_id, and the function that commits them."""
 
-    drafts: dict[str, _Draft]
+    drafts: dict[str, Draft]
     commit: Commit
 
 
@@ -123,10 +123,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     return list(results.values()) if len(new) == len(op_ids) else _in_order(op_ids, results)
 
 
-def encode_operations(schema: Schema, stream: str, operations: Any) -> tuple[list[str], dict[str, _Draft]]:
+def encode_operations(schema: Schema, stream: str, operations: Any) -> tuple[list[str], dict[str, Draft]]:
     """Encode `(op_id, operation)` pairs. Return `(all op_ids in order, {op_id: (JSON, value decoded from it)})`."""
     op_ids: list[str] = []
-    drafts: dict[str, _Draft] = {}
+    drafts: dict[str, Draft] = {}
     dump = schema.type_codec.dump
     for item in operations if type(operations) in (list, tuple) else check_iterable(operations, "operations"):
         if (type(item) is not tuple and not isinstance(item, (tuple, list))) or len(item) != 2:
@@ -207,24 +207,24 @@ def _cache_epoch(hooks: Hooks, stream: str, row: _store.Row[CompactionRecord | R
     return epoch
 
 
-def _answer_repeat(
-    schema: Schema, row: _store.Row[OperationRecord], epoch: Epoch, actor: str, draft: _Draft
-) -> _Result:
+def is_repeat(schema: Schema, record: OperationRecord, draft: Draft) -> bool:
+    """Return whether a stored operation, read with the current type and its defaults, equals a new one."""
+    payload, value = draft
+    if record.payload_hash == _store.digest(payload):
+        return True
+    stored = record.fingerprint.removeprefix(ERASED_PREFIX)
+    if record.payload:
+        stored = schema.stored_fingerprint(record.payload)
+    # A handle without the operation type may have compacted the stream.
+    return stored in (schema.fingerprint(value), schema.fingerprint(decode_json(payload)))
+
+
+def _answer_repeat(schema: Schema, row: _store.Row[OperationRecord], epoch: Epoch, actor: str, draft: Draft) -> _Result:
     """Return the earlier commit of a repeated op_id. Raise `IdentityConflictError` if the content or actor differs."""
     record = row.record
-    payload, value = draft
     identity = (record.stream, record.sequence, row.position, record.op_id, record.actor)
     envelope = Committed(*identity, record.at, record.payload, repeated=True, epoch=record.epoch)
-    is_equal = record.payload_hash == _store.digest(payload)
-    if not is_equal:
-        stored = (
-            schema.stored_fingerprint(record.payload)
-            if record.payload
-            else record.fingerprint.removeprefix(ERASED_PREFIX)
-        )
-        # A handle without the operation type may have compacted the stream.
-        is_equal = stored in (schema.fingerprint(value), schema.fingerprint(decode_json(payload)))
-    if not is_equal or record.actor != actor:
+    if not is_repeat(schema, record, draft) or record.actor != actor:
         if record.actor == actor and record.payload and schema.is_upcast(record.payload):
             schema.decode_operation(envelope)  # report a faulty upcast function instead of a conflict
         raise IdentityConflictError(record.stream, record.op_id, row.position)

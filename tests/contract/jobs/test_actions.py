@@ -160,3 +160,24 @@ def test_retention_keeps_an_existing_job_that_a_handler_submits_again(site: Site
     for _ in range(3):
         site.recover(after=60)
     assert job.result(0) == 7
+
+
+@pytest.mark.parametrize("first", ["b", 2])
+def test_replay_that_gives_an_id_to_another_value_is_parked(site: Site, app: App, first: Any) -> None:
+    other = inbox(site).submit(9, id="a")
+    payments = [first]
+
+    @app.handler
+    def work(_: int) -> None:
+        for number, payment in enumerate(payments):
+            other.deliver("pay", payment, id=str(number))
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.recover()
+    payments.insert(0, "a")
+    site.run()
+    assert (status(job), site.done) == (DIVERGED, [first])
+    job.retry(accept_changes=True)
+    site.run()
+    assert status(job) == COMPLETED

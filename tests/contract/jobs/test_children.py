@@ -1,13 +1,14 @@
 """Jobs that submit, wait for and cancel other jobs."""
 
 import asyncio
+from dataclasses import make_dataclass
 from typing import Any
 
 import pytest
 
 from journal import App, InvalidCompactionError, JobCancelledError, JobConflictError, JobNotFoundError, Retry
 from journal._core.jobs import children
-from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import wait_until
 
@@ -49,14 +50,69 @@ def test_async_parent_gathers_its_children(site: Site, app: App) -> None:
     assert job.result(0) == [0, 2, 4]
 
 
-def test_replay_neither_repeats_nor_compares_a_submission(site: Site, app: App) -> None:
+@pytest.mark.parametrize("way", ["submit", "submit_all", "gather"])
+def test_replay_that_gives_an_id_to_another_item_is_parked(site: Site, app: App, way: str) -> None:
+    child = app.handler(name="child")(lambda item: site.done.append(item))
+    items = ["b", "c"]
+
+    @app.handler
+    async def parent(_: int) -> None:
+        pairs = [(f"p-{number}", item) for number, item in enumerate(items)]
+        if way == "submit_all":
+            await child.submit_all_async(pairs)
+        elif way == "gather":
+            await asyncio.gather(*(child.submit_async(item, id=name) for name, item in reversed(pairs)))
+        else:
+            for name, item in pairs:
+                await child.submit_async(item, id=name)
+        await app.sleep_async("nap", 60)
+
+    job = parent.submit(1, id="p")
+    site.recover()
+    items.insert(0, "a")
+    site.run()
+    assert (status(job), sorted(site.done)) == (DIVERGED, ["b", "c"])
+    assert "another value" in str(job.info().error)
+
+
+@pytest.mark.parametrize("on_diverged", ["park", "continue"])
+def test_accepted_change_of_a_value_keeps_the_first_child(site: Site, app: App, on_diverged: Any) -> None:
     child = app.handler(name="child")(lambda token: site.done.append(token))
     tokens = Stub("first", "second")
-    job = app.handler(name="parent")(lambda _: [child.submit(tokens(), id="c").id, app.sleep("nap", 60)]).submit(
-        1, id="p"
-    )
+
+    @app.handler(on_diverged=on_diverged)
+    def parent(_: int) -> None:
+        child.submit(tokens(), id="c")
+        app.sleep("nap", 60)
+
+    job = parent.submit(1, id="p")
+    site.run()
+    assert job.retry(accept_changes=True) == (on_diverged == "park")
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["first"])
+
+
+def test_new_field_with_a_default_does_not_park_a_job_that_submits_and_delivers(site: Site) -> None:
+    def release(*new_fields: Any) -> Any:
+        app, order = site.deploy(), make_dataclass("Order", [("number", int), *new_fields])
+
+        @app.handler
+        def child(operation: order) -> None:  # type: ignore[valid-type]  # differs by release
+            site.done.append(app.wait_for("order"))
+
+        @app.handler
+        def parent(count: int) -> None:
+            for number in range(count):
+                child.submit(order(number), id=str(number)).deliver("order", order(number))
+            app.sleep("nap", 60)
+
+        return parent
+
+    release().submit(2, id="p")
+    site.recover()
+    job = release(("currency", str, "EUR")).job("p")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, [{"number": 0}, {"number": 1}])
 
 
 def test_parent_keeps_waiting_while_its_child_is_parked(site: Site, app: App) -> None:

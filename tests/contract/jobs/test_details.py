@@ -83,14 +83,14 @@ def test_worker_leaves_the_lookup_of_an_effect_that_it_does_not_declare(site: Si
     assert site.app.journal.head() == head
 
 
-def test_child_that_existed_before_is_not_compared_again_in_a_replay(site: Site, app: App) -> None:
+def test_child_that_existed_before_is_compared_again_in_a_replay(site: Site, app: App) -> None:
     pack, operation = app.handler(name="pack")(lambda _: None), Stub(1, 2)
     pack.submit(1, id="c")
     fulfil = app.handler(name="fulfil")(lambda _: [pack.submit(operation(), id="c").id, app.sleep("nap", 60)])
     job = fulfil.submit(1, id="a")
     site.run()
 
-    assert status(job) == COMPLETED
+    assert status(job) == ("parked", "diverged")
 
 
 def test_labels_are_computed_once(site: Site, app: App) -> None:

@@ -132,3 +132,23 @@ def test_job_that_an_old_job_submits_after_a_restore_looks_up_its_effect(cluster
     fulfil.submit("new", id="new")
     cluster.run()
     assert (pay.job("old").result(0), pay.job("new").result(0), cluster.done) == ("found", None, ["charge"])
+
+
+@pytest.mark.parametrize("method", ["submit", "deliver"])
+def test_replay_that_would_enqueue_another_value_is_parked(cluster: Site, method: str) -> None:
+    app = cluster.app
+    other = app.handler(name="other")(lambda _: None)
+    values = Stub("first", "second")
+
+    @app.handler
+    def work(_: int) -> None:
+        with connect(cluster.location) as connection:
+            if method == "submit":
+                other.submit(values(), id="o", connection=connection)
+            else:
+                other.job("o").deliver("message", values(), connection=connection)
+            raise Boom
+
+    job = work.submit(1, id="w")
+    cluster.run()
+    assert (status(job), values.count) == (("parked", "diverged"), 2)
