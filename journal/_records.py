@@ -493,7 +493,7 @@ class ScheduleRecord(Stored, frozen=True, tag=13):
     """The state of a schedule.
 
     Attributes:
-        when: The cron expression, or the interval in seconds, of the app that last saved a different one.
+        when: The cron expression, or the interval in seconds. All workers follow it, whatever their own code has.
         since: The time after which it has ticks.
         last_tick: The time of the latest tick that was created or skipped, or 0.
     """
@@ -664,6 +664,7 @@ class WorkerRow(Stored, frozen=True):
         overdue: The `job_key` of each of its jobs that is past a `run_timeout`, or cancelled and still running.
         limits: The name, concurrency, rate and period of each of the app's limits.
         is_full: The value of `Store.is_full` in the worker's process.
+        schedules: The name, `when` and time zone of each of the app's schedules.
     """
 
     owner: int
@@ -677,6 +678,7 @@ class WorkerRow(Stored, frozen=True):
     overdue: tuple[bytes, ...] = ()
     limits: tuple[tuple[str, int, int, int], ...] = ()
     is_full: bool = False
+    schedules: tuple[tuple[str, str | int, str], ...] = ()
 
 
 class OutboxRow(Stored, frozen=True):

@@ -471,9 +471,8 @@ class App:
         Each scheduled time gets one job, however many workers there are. The function receives that time as a
         `datetime` in `timezone`. The job's ID is the time in UTC, such as `2027-01-01T05:00:00Z`.
 
-        A new or changed schedule takes effect when the new code first opens the journal for writing, for example to
-        start a worker. Earlier times do not run. The exception is a missed time that matches both the old and the new
-        `when`: the changed schedule then starts with that time.
+        A new schedule starts when its code first opens the journal for writing. A change of `when` or `timezone` applies
+        once a worker has the new code and none has the old. If only the time of day moves, each day still gets one job.
 
         If daylight saving time repeats a fixed local time, the job runs only the first time. If it skips that time, the
         job runs right after the gap. These are the rules of Debian's cron.

@@ -52,7 +52,7 @@ class Session:
 
     Attributes:
         app: The declarations as of `version`, and the state that the core shares between calls.
-        schedule_starts: The time after which each schedule has ticks.
+        schedule_starts: The time after which each schedule had ticks when this process first saw it.
         workers: The running workers of this process, including calls of `recover`.
         executing: The positions of the claims and stored calls that those workers are executing.
         executing_by_owner: The `executing` of this session, and of earlier ones that a storage failure has closed.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Collection, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, time
 from functools import partial
 from itertools import islice, takewhile
 from typing import Any, Final
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from journal import _job_keys as keys
 from journal._core.jobs import reading
 from journal._core.jobs.options import HandlerSpec, ScheduleSpec
-from journal._core.jobs.states import combine, supersede
+from journal._core.jobs.states import appended, combine, supersede
 from journal._core.log import append, restores
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
@@ -121,7 +121,7 @@ def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:
 
 
 def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str, int]]:
-    """Save the schedules that are new or have changed. Return the time after which each has ticks, by name."""
+    """Save the new schedules. Return the time after which each has ticks, by name. Only a `Ticker` changes a schedule."""
     specs = {handler.name: handler.schedule for handler in handlers if handler.schedule}
     if not specs:
         return {}
@@ -137,23 +137,35 @@ def _registration(specs: dict[str, ScheduleSpec], now: int, reader: Reader, _: o
     rows = reading.get_all(reader, [keys.SCHEDULES + name.encode() for name in specs])
     writes, starts = [], {}
     for (name, spec), row in zip(specs.items(), rows.values(), strict=True):
-        if row is not None and (row.record.when, row.record.timezone) == (spec.when, spec.timezone):
-            starts[name] = row.record.since
-        else:
-            starts[name] = now if row is None else _start_after_change(row.record, spec, now)
-            row = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, now, now))  # noqa: PLW2901 - default
-            writes.append(supersede(row, now, when=spec.when, timezone=spec.timezone, since=starts[name]))
+        starts[name] = row.record.since if row else now
+        if row is None:
+            writes.append(supersede(Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, now, now)), now))
     return replace(combine(writes), answer=starts)
 
 
-def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> int:
-    """Return the time after which a changed schedule has ticks. It keeps the missed ticks that it has in both forms."""
+def _as_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> ScheduleSpec:
     zone = UTC if saved.timezone == "UTC" else ZoneInfo(saved.timezone)
-    old = replace(spec, when=saved.when, zone=zone)
-    for tick in islice(_due_ticks(old, max(saved.since, saved.last_tick), now), _LOOKBACK_TICKS_MAX):
-        if next(ticks_after(spec, tick - 1), None) == tick:
-            return tick - 1
-    return now
+    return replace(spec, when=saved.when, timezone=saved.timezone, zone=zone)
+
+
+def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> int:
+    """Return the time after which a changed schedule has ticks. It makes up for any ticks that the old one has missed."""
+    old = _as_saved(spec, saved)
+    next_tick = next(ticks_after(old, max(saved.since, saved.last_tick)), TIME_MAX)
+    days = _days_if_once_a_day(old)
+    if days is not None and days == _days_if_once_a_day(spec) and next_tick < TIME_MAX:
+        # Only the time of day has moved, so each date keeps exactly one tick.
+        midnight = datetime.combine(_moment(next_tick).astimezone(old.zone).date(), time(), spec.zone)
+        return int(midnight.timestamp()) * _SECOND - 1
+    return min(next_tick - 1, now)
+
+
+def _days_if_once_a_day(spec: ScheduleSpec) -> list[str] | None:
+    """Return the three fields that select the days, if a schedule has one fixed time of day."""
+    if isinstance(spec.when, int):
+        return None
+    minute, hour, *days = spec.when.split()
+    return days if minute.isdecimal() and hour.isdecimal() else None
 
 
 def skip_until(reader: Reader, name: str, at: int) -> list[Write]:
@@ -164,13 +176,23 @@ def skip_until(reader: Reader, name: str, at: int) -> list[Write]:
 class Ticker:
     """Creates the ticks of one worker's schedules. It reads nothing until a tick is due.
 
-    `starts` has the result of `register`. Each worker follows its own `when`, and all share the time of the last tick.
+    `starts` has the result of `register`. All workers follow the saved `when` and time zone. A worker replaces those with
+    its own once no live background worker declares them, which serves both a rolling deployment and its rollback.
     """
 
-    def __init__(self, ctx: Context, hooks: Hooks, handlers: Collection[HandlerSpec], starts: dict[str, int]) -> None:
+    def __init__(
+        self,
+        ctx: Context,
+        hooks: Hooks,
+        handlers: Collection[HandlerSpec],
+        starts: dict[str, int],
+        *,
+        is_background: bool,
+    ) -> None:
         self._ctx = ctx
         self._hooks = hooks
         self._starts = starts
+        self._is_background = is_background
         self._schedules = {handler.name: (handler, handler.schedule) for handler in handlers if handler.schedule}
         self._upcoming = [(0, name) for name in self._schedules]
         self._held: set[str] = set()
@@ -180,7 +202,7 @@ class Ticker:
         return self._upcoming[0][0] if self._upcoming else TIME_MAX
 
     def retry_held(self) -> None:
-        """Check the schedules again that were paused, had an unfinished job or met an error."""
+        """Check the schedules again that were paused, had an unfinished job, met an error or differ from this code."""
         for name in self._held:
             heapq.heappush(self._upcoming, (0, name))
         self._held.clear()
@@ -196,19 +218,37 @@ class Ticker:
         rows = yield Read(partial(reading.get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
         for name in names:
             row = rows[keys.SCHEDULES + name.encode()]
-            handler, spec = self._schedules[name]
+            handler, own = self._schedules[name]
             # A failover may have lost the record.
-            current = row or Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, self._starts[name], now))
-            after = max(self._starts[name], current.record.last_tick)
+            current = row or Row(b"", 0, ScheduleRecord(name, own.when, own.timezone, self._starts[name], now))
+            if not _is_saved(own, current.record):
+                current = yield from self._replace_if_unused(current, own, now)
+            is_own = _is_saved(own, current.record)
+            spec = own if is_own else _as_saved(own, current.record)
+            after = max(current.record.since, current.record.last_tick)
             next_at = next(ticks_after(spec, after), TIME_MAX)
             if next_at <= now:
                 if (yield Read(partial(_is_held_back, handler=handler, spec=spec))):
                     continue
                 yield from self._add(handler, spec, current, after, now)
                 streams.append(handler.stream)
-            self._held.discard(name)
-            heapq.heappush(self._upcoming, (next_at, name))
+            if is_own:
+                self._held.discard(name)
+                heapq.heappush(self._upcoming, (next_at, name))
         return streams
+
+    def _replace_if_unused(self, row: Row[ScheduleRecord], spec: ScheduleSpec, now: int) -> Steps[Row[ScheduleRecord]]:
+        """Save this worker's definition, unless another worker declares the saved one. Return the one that counts."""
+        saved = row.record
+        # Callers of `recover` are not listed as workers, so two releases would otherwise keep replacing each other's.
+        if not self._is_background and saved.since != self._starts[saved.name]:
+            return row
+        workers = yield Read(lambda _: reading.read_workers(self._ctx.store))
+        if any((saved.name, saved.when, saved.timezone) in worker.schedules for worker in workers.values()):
+            return row
+        since = _start_after_change(saved, spec, now)
+        result = yield supersede(row, now, when=spec.when, timezone=spec.timezone, since=since)
+        return next(iter(appended(result)), row)
 
     def _add(
         self, handler: HandlerSpec, spec: ScheduleSpec, row: Row[ScheduleRecord], after: int, now: int
@@ -253,6 +293,10 @@ class Ticker:
             yield Log(
                 "warning", "ticks_skipped", {"handler": handler.name, "count": skipped, "op_id": tick_id(ticks[0])}
             )
+
+
+def _is_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> bool:
+    return (spec.when, spec.timezone) == (saved.when, saved.timezone)
 
 
 def _is_held_back(reader: Reader, handler: HandlerSpec, spec: ScheduleSpec) -> bool:

@@ -69,7 +69,13 @@ class Services:
         self._note = note
         self._is_background = is_background
         self._started_at = session.ctx.now()
-        self._ticker = Ticker(session.ctx, session.handle.hooks, session.app.handlers.values(), session.schedule_starts)
+        self._ticker = Ticker(
+            session.ctx,
+            session.handle.hooks,
+            session.app.handlers.values(),
+            session.schedule_starts,
+            is_background=is_background,
+        )
         self._poller = sweeps.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
         self._effects = frozenset(session.registry.effects())
         self._row_key = store.WORKERS + store.pack_u64(queue.worker)
@@ -276,6 +282,7 @@ class Services:
     def _own_row(self) -> WorkerRow:
         app = self._session.app
         overdue = [task.runner.execution.key for task in self._slots.tasks if task.is_overdue and task.runner]
+        specs = {name: handler.schedule for name, handler in app.handlers.items() if handler.schedule}
         return WorkerRow(
             owner=self._ctx.store.owner,
             host=socket.gethostname(),
@@ -288,6 +295,7 @@ class Services:
             overdue=tuple(overdue),
             limits=tuple((name, each.concurrency, each.rate, each.period) for name, each in app.limits.items()),
             is_full=self._ctx.store.is_full(),
+            schedules=tuple((name, spec.when, spec.timezone) for name, spec in specs.items()),
         )
 
     def unlist(self) -> None:

@@ -126,11 +126,12 @@ def test_clock_that_moves_back_repeats_no_tick(site: Site) -> None:
     assert hours(site) == [1, 2, 3]
 
 
-def test_changed_schedule_starts_after_its_first_use(site: Site) -> None:
+@pytest.mark.parametrize("when", [HOUR, "0 * * * *"])
+def test_changed_schedule_starts_after_its_first_use(site: Site, when: Any) -> None:
     schedule(site, "0 23 * * *")
     site.clock.advance(2.5 * HOUR)
     site.deploy()
-    schedule(site, "0 * * * *", missed="all")
+    schedule(site, when, missed="all")
     site.run(until=HOUR)
     assert hours(site) == [3]
 
@@ -236,3 +237,68 @@ def test_retired_schedule_starts_anew_if_it_is_declared_again(site: Site) -> Non
     schedule(site, HOUR, missed="all")
     site.run(until=HOUR)
     assert hours(site) == [1, 4]
+
+
+def test_rolling_deployment_follows_one_definition_at_a_time(cluster: Site) -> None:
+    schedule(cluster, "0 2 * * *")
+    with cluster.app.worker(handlers=[]):
+        wait_until(lambda: cluster.admin.status().workers)
+        cluster.start()
+        schedule(cluster, "0 3 * * *")
+        for _ in range(4):
+            cluster.recover(after=HOUR)
+    cluster.run(until=DAY)
+    assert [(at.day, at.hour) for at in cluster.done] == [(1, 2), (2, 3)]
+
+
+def test_worker_applies_its_definition_again_after_a_rollback(cluster: Site) -> None:
+    old = cluster.app
+    schedule(cluster, "0 2 * * *")
+    cluster.start()
+    schedule(cluster, "0 3 * * *")
+    with old.worker():
+        wait_until(lambda: cluster.admin.status().schedules[0].when == "0 2 * * *")
+        cluster.clock.advance(4 * HOUR)
+        wait_until(lambda: cluster.done)
+    assert hours(cluster) == [2]
+
+
+def test_releases_that_call_recover_in_turns_follow_the_newer_definition(cluster: Site) -> None:
+    schedule(cluster, "0 2,14 * * *")
+    cluster.clock.advance(HOUR)
+    cluster.start()
+    schedule(cluster, "0 3,15 * * *")
+    for _ in range(4):
+        cluster.clock.advance(HOUR)
+        for app in cluster.apps:
+            app.recover()
+    assert hours(cluster) == [3]
+
+
+def test_process_without_a_worker_does_not_change_a_schedule(site: Site) -> None:
+    schedule(site, "0 2,14 * * *")
+    site.clock.advance(HOUR)
+    site.deploy().schedule("0 3,15 * * *", name="report")(lambda at: None)
+    assert list(site.app.jobs()) == []
+    site.clock.advance(1.5 * HOUR)
+    site.deploy()
+    schedule(site, "0 2,14 * * *")
+    assert hours(site) == [2]
+
+
+@pytest.mark.parametrize("has_worker", [False, True])
+@pytest.mark.parametrize("changed_at", [1.5, 2.5, 3.5])
+@pytest.mark.parametrize(
+    "old,new,timezone", [(2, 3, "UTC"), (3, 2, "UTC"), (3, 3, "Europe/Berlin"), (2, 2, "Atlantic/Azores")]
+)
+def test_daily_schedule_that_is_moved_runs_once_on_each_day(
+    site: Site, old: int, new: int, timezone: str, changed_at: float, has_worker: bool
+) -> None:
+    schedule(site, f"0 {old} * * *")
+    site.clock.advance(changed_at * HOUR)
+    if has_worker:
+        site.recover()
+    site.deploy()
+    schedule(site, f"0 {new} * * *", timezone=timezone)
+    site.run(until=datetime(2026, 1, 2, 12, tzinfo=UTC))
+    assert [at.day for at in site.done] == [1, 2]
