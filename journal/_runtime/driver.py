@@ -51,6 +51,7 @@ class Driver(msgspec.Struct, eq=False):
         attempt, journal_id = None, self.handle.store.journal_id
         if type(request) is Run and request.intent is not None:
             attempt = RunningAttempt(request.intent, journal_id, time.monotonic(), request.deadline, is_lookup=False)
+            attempt.forget_after = self.handle.forget_after
         elif type(request) is Reconcile:
             attempt = RunningAttempt(request.entry, journal_id, time.monotonic(), None, is_lookup=True)
         is_run = attempt is not None and not attempt.is_lookup

@@ -120,6 +120,7 @@ class Handle:
                     self.store.scan(_store.OUTBOX, _store.REFUSED + b"\xff", 1)
                 )
         self.wait_timeout = wait_timeout
+        self.forget_after: int | None = None  # An `App` sets this to its option, in nanoseconds.
         self.inline_reconcile: bool = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)

@@ -92,6 +92,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
 
     Attributes:
         deadline: The end of `run_timeout`.
+        forget_after: The option of the app, in nanoseconds.
         helpers: The names of the helpers from `journal.contrib` that were called.
         confirm: Set by a helper, and called after `run` has returned. It raises if the effect has not taken place.
         has_acted: Set by a helper whose request has succeeded.
@@ -102,6 +103,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
     started_at: float
     deadline: float | None
     is_lookup: bool
+    forget_after: int | None = None
     helpers: list[str] = []
     confirm: Callable[[], None] | None = None
     has_acted: bool = False

@@ -65,6 +65,7 @@ class Session:
     def __init__(self, journal: Journal, registry: Registry, workers: set[Worker]) -> None:
         self.journal = journal
         self.handle = journal._handle  # noqa: SLF001 - App is a layer over the same handle
+        self.handle.forget_after = registry.periods.forget_after if registry.periods else None
         # Callbacks are checked when they are decorated, so one context serves both drivers.
         self.ctx = msgspec.structs.replace(self.handle.ctx, is_async=True)
         self.app = AppContext(

@@ -7,7 +7,6 @@ The database may be PostgreSQL or SQLite. A connection is one of psycopg 3, sqli
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import datetime
 from typing import Any, Final, TypeVar
@@ -35,7 +34,7 @@ _INSTALL: Final = {
 }
 # The row comes first, so that a concurrent attempt waits here until this transaction has ended.
 _INSERT: Final = "INSERT INTO journal_once (id, created_ns) VALUES (:id, :now) ON CONFLICT (id) DO NOTHING RETURNING id"
-_SELECT: Final = "SELECT result FROM journal_once WHERE id = :id"
+_SELECT: Final = "SELECT created_ns, result FROM journal_once WHERE id = :id"
 _UPDATE: Final = "UPDATE journal_once SET result = :result WHERE id = :id AND result IS NULL RETURNING id"
 _DELETE: Final = "DELETE FROM journal_once WHERE created_ns < :before RETURNING 1"
 
@@ -64,7 +63,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
             `sql.once`. The effect also fails with this error if it returns while the transaction is uncommitted, as
             when its caller began the transaction. With psycopg and sqlite3, a rollback by the effect itself is not
-            noticed.
+            noticed. Also raised if the key was reused after the app's `forget_after`, and `prune` has not deleted its row.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -73,7 +72,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
     with _exclusively(database.identity):
         database.require_commit(call.attempt)
         with database.atomic():
-            if not database.execute(_INSERT, id=call.key, now=time.time_ns()):
+            if not database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
                 return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
             text, result = call.encode(function())
             _check_updated(database.execute(_UPDATE, id=call.key, result=text))
@@ -92,7 +91,7 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
     with _exclusively(database.identity):
         await database.require_commit(call.attempt)
         async with database.atomic():
-            if not await database.execute(_INSERT, id=call.key, now=time.time_ns()):
+            if not await database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
                 return call.stored(await database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
             text, result = call.encode(await function())
             _check_updated(await database.execute(_UPDATE, id=call.key, result=text))
@@ -130,7 +129,7 @@ def prune(connection: Any, before: datetime) -> int:
     row is deleted, it makes its change again.** So choose a time before the start of the oldest unfinished job.
 
     If the app has `forget_after`, which lets old keys be used again, delete the rows sooner than that. Otherwise a new
-    effect with an old key finds the row and makes no change.
+    effect with an old key raises `RuntimeError`. The age of a row is measured by the app's clock.
 
     If `connection` is in a transaction, you must commit that. Otherwise the call commits by itself.
 
@@ -173,7 +172,8 @@ class _Call:
 
     def stored(self, rows: Rows) -> Any:
         """Return the result of an earlier attempt."""
-        ((text,),) = rows
+        ((created_ns, text),) = rows
+        self._check_age(created_ns)
         if text is None:
             raise mark_misuse(
                 RuntimeError(
@@ -182,6 +182,21 @@ class _Call:
                 )
             )
         return self._codec.load(text.encode())
+
+    def _check_age(self, created_ns: int) -> None:
+        """Refuse a row that may belong to an earlier effect, whose key the app has forgotten.
+
+        An old backup can also make an effect look younger than its row, so neither answer would be safe. Half of the
+        period leaves room for clocks that differ.
+        """
+        forget_after = self.attempt.forget_after
+        if forget_after is not None and self.attempt.entry.first_at - created_ns >= forget_after // 2:
+            raise mark_misuse(
+                RuntimeError(
+                    f"the row {self.key!r} in journal_once is much older than this effect; if its ID or key was reused "
+                    "after forget_after, call sql.prune and retry; if the journal was restored, resolve the effect"
+                )
+            )
 
 
 def _check_updated(rows: Rows) -> None:

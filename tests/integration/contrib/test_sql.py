@@ -24,6 +24,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 import journal
 from journal import App
 from journal.contrib import sql
+from journal.testing import ManualClock
 from tests.support import postgres
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -451,7 +452,7 @@ def test_concurrent_installs_succeed(on_postgres: Database) -> None:
     assert on_postgres.query("SELECT * FROM journal_once") == []
 
 
-def test_prune_deletes_older_rows(app: App, on_postgres: Database) -> None:
+def test_prune_deletes_older_rows(app: App, clock: ManualClock, on_postgres: Database) -> None:
     async def prune_async(before: datetime) -> int:
         async with on_postgres.async_engine().connect() as connection:
             return await sql.prune_async(connection, before)
@@ -460,7 +461,7 @@ def test_prune_deletes_older_rows(app: App, on_postgres: Database) -> None:
     for number in range(3):
         pay(number, lambda: number)  # noqa: B023 - called at once
     on_postgres.query("UPDATE journal_once SET created_ns = created_ns - result::bigint * 86400e9")
-    now = datetime.now(UTC)
+    now = datetime.fromtimestamp(clock() / 1e9, UTC)
 
     assert asyncio.run(prune_async(now - timedelta(hours=36))) == 1
     with psycopg.connect(**on_postgres.options) as connection:
@@ -503,3 +504,52 @@ def test_rollback_of_an_enclosing_savepoint_is_noticed(
             pay()
 
     assert on_sqlite.payments() == (rolled_back == "later")
+
+
+def test_key_that_is_reused_after_forget_after_is_refused_until_its_row_is_pruned(
+    tmp_path: Path, on_sqlite: Database
+) -> None:
+    clock = ManualClock()
+    with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
+        pay = app.effect(name="pay", idempotent=True)(lambda: with_sqlite3(on_sqlite, True, lambda: "paid"))
+
+        @app.handler
+        def work(pays: bool) -> Any:
+            return pay() if pays else None
+
+        work.submit_all([("a", True), ("last", False)])
+        for _ in range(4):
+            app.recover()
+            clock.advance(600)
+        job = work.submit(True, id="a")
+        app.recover()
+        assert (job.info().status, on_sqlite.payments()) == ("parked", 1)
+        assert "sql.prune" in str(job.info().error)
+
+        with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as connection:
+            assert sql.prune(connection, datetime.fromtimestamp(clock() / 1e9 - 300, UTC)) == 1
+        job.retry()
+        app.recover()
+        assert (job.result(0), on_sqlite.payments()) == ("paid", 2)
+
+
+@pytest.mark.parametrize("loss,seconds", [("answer", 6_000), ("history", 100)])
+def test_row_still_counts_after_a_late_retry_or_a_restore(
+    tmp_path: Path, on_sqlite: Database, loss: str, seconds: int
+) -> None:
+    clock, afterwards = ManualClock(), Stub(Boom(), None)
+
+    def open_app(name: str) -> Any:
+        app = App(tmp_path / name, clock=clock, retention=60, forget_after=600)
+        pay = app.effect(name="pay", idempotent=True)(lambda: [with_sqlite3(on_sqlite, True, int), afterwards()])
+        work: Any = app.handler(name="work")(lambda _: pay())
+        work.submit(1, id="a")
+        return contextlib.closing(app)
+
+    with open_app("answer") as app:
+        app.journal.backup(tmp_path / "history")
+        app.recover()
+    clock.advance(seconds)
+    with open_app(loss) as app:
+        app.journal.confirm_restored()
+        assert (app.recover().completed, on_sqlite.payments()) == (1, 1)
