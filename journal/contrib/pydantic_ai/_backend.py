@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 from pydantic_ai import RunContext, durable_exec
 from pydantic_core import to_jsonable_python
 
-from journal import App, EffectFailedError, Found, Retry
+from journal import App, EffectFailedError, Found, Retry, current_attempt
 from journal._core.jobs.reading import info_of
 from journal.app.decorators import allow_large_result
 from journal.app.scope import require_job
@@ -61,7 +61,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         @app.effect(name=f"{name}.tool", grace=grace, exclude=["key", "body", "call"], **options)
         @allow_large_result
         async def tool(key: Key, body: Body, call: Any, arguments: Any) -> Any:  # noqa: ARG001 - for lookups and operators
-            with _tools.watching(call, self._look_up):
+            with _tools.watching(call, await self._reported_error()):
                 return {_ENCODED: await body()}
 
         if lookups:
@@ -135,6 +135,12 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         if isinstance(error, durable_exec.NON_RETRYABLE_ERRORS) and not _rejections.is_model_error(error):
             mark_misuse(error)
         await self._step(key, body)
+
+    async def _reported_error(self) -> str | None:
+        attempt = current_attempt()
+        if attempt.attempt == 1:
+            return None
+        return _tools.reported_error(await asyncio.to_thread(self._app.journal.history, attempt.key))
 
     async def _look_up(self, call: Any) -> Any:
         if (lookup := self._lookups.get(call.name)) is None:

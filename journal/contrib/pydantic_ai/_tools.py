@@ -11,15 +11,15 @@ import contextlib
 import dataclasses
 import functools
 import sys
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterable, Iterator
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from pydantic import ValidationError
 from pydantic_ai import FunctionToolset, ModelRetry
 from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
-from journal import NotPerformed, RetryAfter
+from journal import EffectEvent, NotPerformed
 
 _REFUSALS: Final = (-32601, -32602)
 """The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""
@@ -29,9 +29,17 @@ class ToolOutcomeUnknownError(Exception):
     """Replaces an error that would reach the model although the tool may have acted."""
 
 
+class McpToolError(Exception):
+    """Replaces an error that an MCP server has reported, which looks the same before and after the tool's action.
+
+    The call counts as interrupted. It gets another attempt only if a lookup or an operator finds that it was not
+    performed. That attempt passes the error to the model instead of calling the tool.
+    """
+
+
 @dataclasses.dataclass
 class _Call:
-    look_up: Callable[[], Awaitable[Any]]
+    reported_error: str | None
     has_started: bool = False
 
 
@@ -50,11 +58,14 @@ def install(toolset_kind: str) -> None:
 
 
 @contextlib.contextmanager
-def watching(params: Any, look_up: Callable[[Any], Awaitable[Any]]) -> Iterator[None]:
-    """Apply the wrappers to a call. Raise `NotPerformed` if it fails before the tool starts, as in connecting to MCP."""
+def watching(params: Any, reported: str | None) -> Iterator[None]:
+    """Apply the wrappers to a call. Raise `NotPerformed` if it fails before the tool starts, as in connecting to MCP.
+
+    `reported` is the result of `reported_error`.
+    """
     toolset = getattr(getattr(params, "tool", None), "toolset", None)
     would_see_start = getattr(getattr(toolset, "call_tool", None), "__func__", None) in _wrappers
-    token = _current.set(call := _Call(functools.partial(look_up, params)))
+    token = _current.set(call := _Call(reported))
     try:
         yield
     except Exception as error:
@@ -76,12 +87,15 @@ def _wrap(toolset_class: Any) -> None:
             return await original(self, name, *args, **kwargs)
         is_remote = toolset_class is not FunctionToolset and not call.has_started  # Later calls are a nested agent's.
         call.has_started = True
+        if is_remote and call.reported_error is not None:
+            error_type = ToolFailed if self.tool_error_behavior == "failed" else ModelRetry
+            raise error_type(call.reported_error)
         try:
             return await original(self, name, *args, **kwargs)
         except (ModelRetry, ToolFailed, ValidationError, RunTimedOut) as error:
             if not _hides_outcome(error):
-                if is_remote and await _may_have_acted(call):
-                    raise ToolOutcomeUnknownError(f"tool {name!r} may have acted before it failed: {error}") from error
+                if is_remote and not _is_protocol_error(error.__cause__):
+                    raise McpToolError(str(error)) from error
                 raise
             raise ToolOutcomeUnknownError(
                 f"tool {name!r} may have acted: {error}; give it a lookup in reconcile=, or list it in repeatable="
@@ -91,15 +105,15 @@ def _wrap(toolset_class: Any) -> None:
     toolset_class.call_tool = call_tool
 
 
-async def _may_have_acted(call: _Call) -> bool:
-    """Ask the lookup after an MCP server has reported an error, which looks the same before and after the action.
+def reported_error(events: Iterable[EffectEvent]) -> str | None:
+    """Return the error that an MCP server has reported for an earlier attempt of a call, or `None`."""
+    prefix = f"{McpToolError.__name__}: "
+    errors = (event.error or "" for event in events)
+    return next((error.removeprefix(prefix) for error in errors if error.startswith(prefix)), None)
 
-    If the lookup finds something or fails, the call counts as interrupted, and the effect asks again for its result.
-    """
-    try:
-        return await call.look_up() is not None
-    except Exception as error:  # noqa: BLE001 - the effect's own lookup reports it
-        return isinstance(error, RetryAfter) or not isinstance(error, NotPerformed)
+
+def _is_protocol_error(cause: object) -> TypeGuard[Any]:
+    return isinstance(cause, getattr(sys.modules.get("pydantic_ai.mcp"), "McpError", ()))
 
 
 def _hides_outcome(error: Exception) -> bool:
@@ -112,7 +126,6 @@ def _hides_outcome(error: Exception) -> bool:
 def _is_lost_answer(cause: BaseException | None) -> bool:
     if isinstance(cause, BaseExceptionGroup):
         return any(map(_is_lost_answer, cause.exceptions))
-    protocol_error: Any = getattr(sys.modules.get("pydantic_ai.mcp"), "McpError", ())
-    if isinstance(cause, protocol_error):
+    if _is_protocol_error(cause):
         return cause.error.code not in _REFUSALS
     return isinstance(cause, TimeoutError | ConnectionResetError | BrokenPipeError)

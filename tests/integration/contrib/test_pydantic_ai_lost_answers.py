@@ -54,9 +54,9 @@ def refund_in(bank: Path, order: int) -> bool:
     return len(bank.read_text().split()) == 1
 
 
-def submit(app: App, toolset: Any, **options: Any) -> Job[str]:
+def submit(app: App, toolset: Any, model: Any = insist, **options: Any) -> Job[str]:
     durability = JournalDurability(app, **options)
-    agent = Agent(FunctionModel(insist), name="support", toolsets=[toolset], capabilities=[durability])
+    agent = Agent(FunctionModel(model), name="support", toolsets=[toolset], capabilities=[durability])
 
     @app.handler
     async def answer(prompt: str) -> str:
@@ -166,17 +166,30 @@ def test_lost_http_response_causes_a_lookup(app: App, clock: ManualClock, bank: 
         check_one_refund(app, clock, bank, MCPToolset(f"http://127.0.0.1:{port}/mcp", id="bank"))
 
 
-def test_error_that_an_mcp_tool_reports_reaches_the_model(app: App, clock: ManualClock) -> None:
-    errors = [ToolError("no such order")]
+@pytest.mark.parametrize("behavior", ["retry", "failed"])
+@pytest.mark.parametrize("proof", ["lookup", "repeatable"])
+def test_error_that_an_mcp_tool_reports_reaches_the_model_if_a_repeat_is_safe(
+    app: App, clock: ManualClock, proof: str, behavior: Any
+) -> None:
+    calls = []
 
     def refund(order: int) -> str:
-        if errors:
-            raise errors.pop()
-        return "refunded"
+        calls.append(order)
+        raise ToolError("no such order")
 
-    job = submit(app, MCPToolset(mcp_server(refund), id="bank"))
-    app.recover()
-    assert job.result(0) == "refunded"
+    def find_refund(ctx: Any, order: int) -> str:
+        raise NotPerformed
+
+    async def report(messages: list[Any], info: Any) -> Any:
+        if len(messages) == 1:
+            return await insist(messages, info)
+        last = messages[-1].parts[0]
+        return ModelResponse([TextPart(f"{last.content}, {last.outcome == 'failed'}")])
+
+    options: Any = {"reconcile": {"refund": find_refund}} if proof == "lookup" else {"repeatable": ["refund"]}
+    job = submit(app, MCPToolset(mcp_server(refund), id="bank", tool_error_behavior=behavior), report, **options)
+    fast_forward(app, clock)
+    assert (job.result(0), calls) == (f"no such order, {behavior == 'failed'}", [7])
 
 
 def test_tool_is_retried_if_its_mcp_server_cannot_be_reached(app: App, clock: ManualClock, bank: Path) -> None:
@@ -210,15 +223,16 @@ def test_mcp_error_after_the_action_causes_a_lookup(app: App, clock: ManualClock
     check_one_refund(app, clock, bank, MCPToolset(refund_that_fails_afterwards(bank), id="bank"))
 
 
-def test_mcp_error_parks_the_job_if_errors_are_not_for_the_model(app: App, clock: ManualClock, bank: Path) -> None:
-    job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank", tool_error_behavior="error"))
+@pytest.mark.parametrize("behavior", ["retry", "failed", "error"])
+def test_mcp_error_without_a_lookup_parks_the_job(app: App, clock: ManualClock, bank: Path, behavior: Any) -> None:
+    job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank", tool_error_behavior=behavior))
     fast_forward(app, clock)
     assert (job.info().reason, bank.read_text().split()) == ("uncertain", ["re_7"])
 
 
-@pytest.mark.parametrize("answer, result", [(None, "refunded"), (NotPerformed(), "refunded"), (OSError(), "found")])
-def test_mcp_error_reaches_the_model_only_if_the_lookup_finds_nothing(
-    app: App, clock: ManualClock, bank: Path, answer: Exception | None, result: str
+@pytest.mark.parametrize("answer", [None, NotPerformed(), OSError()])
+def test_mcp_error_is_kept_from_the_model_if_the_lookup_finds_nothing_yet(
+    app: App, clock: ManualClock, bank: Path, answer: Exception | None
 ) -> None:
     answers = [answer]
 
@@ -231,7 +245,7 @@ def test_mcp_error_reaches_the_model_only_if_the_lookup_finds_nothing(
 
     job = submit(app, MCPToolset(refund_that_fails_afterwards(bank), id="bank"), reconcile={"refund": find_refund})
     fast_forward(app, clock)
-    assert job.result(0) == result
+    assert (job.result(0), bank.read_text().split()) == ("found", ["re_7"])
 
 
 @pytest.mark.parametrize("kind", ["function", "mcp", "dynamic"])
