@@ -9,8 +9,11 @@ from typing import Any, Final
 from langchain_core.messages import AIMessage
 from langchain_core.runnables import ensure_config
 from langgraph.constants import CONFIG_KEY_CHECKPOINTER
+from langgraph.errors import GraphBubbleUp
 
 from journal import App, EffectPrunedError, EffectRecord
+from journal._codec.keys import encode_key
+from journal._core.effects import ledger
 from journal.contrib.langgraph._outcomes import EffectUnresolvedError, MissingKeyError
 
 # LangGraph has no public accessor for these. If it renames one, calls are rejected rather than repeated.
@@ -63,10 +66,10 @@ def _check_earlier_calls(app: App, prefix: Key, origin: str | int) -> None:
     """
     journal = app.journal
     for listed in [*journal.unfinished(prefix=prefix), *journal.effects(phase="uncertain", prefix=prefix)]:
-        if not _is_unknown(listed) or listed.key[-1] == origin or listed.key in _running:
+        if not _is_unknown(app, listed) or listed.key[-1] == origin or listed.key in _running:
             continue
         record = journal.record(listed.key)  # The call may have ended since it was listed.
-        if record is not None and _is_unknown(record):
+        if record is not None and _is_unknown(app, record):
             advice = (
                 "this earlier call of the tool may have happened, so a new call in its thread was refused; "
                 "resolve it, and do not pass its error to the model"
@@ -74,8 +77,25 @@ def _check_earlier_calls(app: App, prefix: Key, origin: str | int) -> None:
             raise EffectUnresolvedError(record.key, "uncertain", record, advice=advice)
 
 
-def _is_unknown(record: EffectRecord) -> bool:
+def stop_if_unknown(app: App, key: Key, error: Exception) -> None:
+    """Stop the graph if a call may have acted before it raised `error`. This reads the journal.
+
+    An idempotent effect raises its function's own exception. The model would then ask again, under a new key.
+    """
+    if not isinstance(error, GraphBubbleUp) and _is_open(app, key):
+        advice = "resume the graph to repeat the call under the same key"
+        raise EffectUnresolvedError(key, "run-failed", app.journal.record(key), advice=advice) from error
+
+
+def _is_unknown(app: App, record: EffectRecord) -> bool:
+    if record.phase == "failed":
+        return _is_open(app, record.key)
     return record.phase in ("intent", "uncertain") and record.via != "resolve"
+
+
+def _is_open(app: App, key: Any) -> bool:
+    handle = app._sessions.get().handle  # noqa: SLF001 - private to users
+    return ledger.is_open(handle.read(lambda reader: ledger.read_effect(reader, encode_key(key))))
 
 
 def _is_recorded(app: App, key: Key) -> bool:

@@ -21,7 +21,7 @@ from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_at
 from journal.app.decorators import allow_large_result
 from journal.app.options import exception_types
 from journal.contrib.langgraph import _outcomes
-from journal.contrib.langgraph._keys import call_key, running
+from journal.contrib.langgraph._keys import call_key, running, stop_if_unknown
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -81,7 +81,7 @@ def at_most_once(
         )(allow_large_result(body))
         name = options.get("name") or function.__name__
         find_key = tuple if key else functools.partial(call_key, app, name)
-        tool: Effect[P, R] = _outside_effect(function, effect, name, find_key)
+        tool: Effect[P, R] = _outside_effect(app, function, effect, name, find_key)
         return tool
 
     return decorate
@@ -105,7 +105,9 @@ def _mentions_command(hint: Any) -> bool:
     return (typing.get_origin(hint) or hint) is Command or any(map(_mentions_command, typing.get_args(hint)))
 
 
-def _outside_effect(function: Any, effect: Any, name: str, find_key: Callable[[], tuple[str | int, ...]]) -> Any:
+def _outside_effect(
+    app: App, function: Any, effect: Any, name: str, find_key: Callable[[], tuple[str | int, ...]]
+) -> Any:
     """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
     lookups = []
 
@@ -113,23 +115,39 @@ def _outside_effect(function: Any, effect: Any, name: str, find_key: Callable[[]
         lookups.append(effect.reconcile(lookup))
         return lookup
 
+    def settle(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return effect(*args, **kwargs)
+        except EffectUnresolvedError as error:
+            if error.reason != "run-failed" or not lookups:
+                raise
+        return effect(*args, **kwargs)
+
+    async def settle_async(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return await effect(*args, **kwargs)
+        except EffectUnresolvedError as error:
+            if error.reason != "run-failed" or not lookups:
+                raise
+        return await effect(*args, **kwargs)
+
     def call(*args: Any, **kwargs: Any) -> Any:
-        with _using_key(name, find_key()), _outcomes.presenting_errors():
-            try:
-                return _outcomes.decode(effect(*args, **kwargs))
-            except EffectUnresolvedError as error:
-                if error.reason != "run-failed" or not lookups:
-                    raise
-            return _outcomes.decode(effect(*args, **kwargs))
+        parts = find_key()
+        try:
+            with _using_key(name, parts), _outcomes.presenting_errors():
+                return _outcomes.decode(settle(*args, **kwargs))
+        except Exception as error:
+            stop_if_unknown(app, (name, *parts), error)
+            raise
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        with _using_key(name, await asyncio.to_thread(find_key)), _outcomes.presenting_errors():
-            try:
-                return _outcomes.decode(await effect(*args, **kwargs))
-            except EffectUnresolvedError as error:
-                if error.reason != "run-failed" or not lookups:
-                    raise
-            return _outcomes.decode(await effect(*args, **kwargs))
+        parts = await asyncio.to_thread(find_key)
+        try:
+            with _using_key(name, parts), _outcomes.presenting_errors():
+                return _outcomes.decode(await settle_async(*args, **kwargs))
+        except Exception as error:
+            await asyncio.to_thread(stop_if_unknown, app, (name, *parts), error)
+            raise
 
     wrapper: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
     wrapper.reconcile = reconcile

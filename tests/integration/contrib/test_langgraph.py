@@ -17,7 +17,7 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condition
 from langgraph.types import Command, Send, interrupt
 
-from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed
+from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed, current_attempt
 from journal.contrib.langgraph import at_most_once
 from journal.testing.processes import run_in_child
 from tests.support.platforms import needs_fork
@@ -277,11 +277,41 @@ def test_command_is_recorded(app: App) -> None:
     assert [invoke(graph, request(7))["messages"][-1].content, travel_back(graph).content] == ["refunded"] * 2
 
 
-def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(app: App, bank: Path) -> None:
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("error,key_count", [(TimeoutError, 1), (NotPerformed, 2)])
+def test_idempotent_tool_keeps_its_key_unless_it_was_not_performed(
+    app: App, error: type[Exception], key_count: int, is_async: bool
+) -> None:
+    keys = []
+
+    def refund(order: int) -> str:
+        """Refund an order."""
+        keys.append(current_attempt().idempotency_key)
+        if len(keys) == 1:
+            raise error
+        return "refunded"
+
+    async def refund_async(order: int) -> str:
+        """Refund an order."""
+        return refund(order)
+
+    effect = at_most_once(app, idempotent=True)(refund_async if is_async else refund)
+    graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
+    try:
+        state = invoke(graph, PROMPT, is_async)
+    except EffectUnresolvedError:
+        state = invoke(graph, None, is_async)
+    assert (state["messages"][-1].content, len(set(keys))) == ("refunded", key_count)
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(
+    app: App, bank: Path, idempotent: bool
+) -> None:
     def report(state: Any) -> Any:
         return {"messages": [ToolMessage(str(state["error"]), tool_call_id="call_0")]}
 
-    node = ToolNode([tool(at_most_once(app)(unanswered_refund(bank, "timeout")))])
+    node = ToolNode([tool(at_most_once(app, idempotent=idempotent)(unanswered_refund(bank, "timeout")))])
     builder = StateGraph(MessagesState).set_entry_point("tools")
     builder.add_node("tools", node.with_fallbacks([RunnableLambda(report)], exception_key="error"))
     graph = builder.compile(InMemorySaver())
