@@ -175,6 +175,29 @@ def test_old_worker_lets_a_newer_one_try_before_it_parks_a_job(cluster: Site) ->
         assert job.result(TIMEOUT_SECONDS) == "new"
 
 
+@pytest.mark.parametrize("names", ["labels", "ordered_by", "priority", "limit", "labels ordered_by priority limit"])
+def test_newer_worker_wakes_the_jobs_that_an_old_one_could_not_decode(cluster: Site, names: str) -> None:
+    def release(operation_type: Any) -> Any:
+        app = cluster.start()
+        options = {
+            "labels": lambda order: {"order": str(order)},
+            "ordered_by": lambda _: "all",
+            "priority": lambda _: 1,
+            "limit": app.limit("one", concurrency=1).by(lambda _: "all"),
+        }
+
+        def fulfil(order: operation_type) -> None: ...  # differs by release
+
+        return app, app.handler(**{name: options[name] for name in names.split()})(fulfil)
+
+    (old, _), (new, fulfil) = release(int), release(int | str)
+    jobs = fulfil.submit_all([("a", "text"), ("b", 2), ("c", "text")])
+    old.recover()
+    assert status(jobs[0]) == ("parked", "invalid-operation")
+    with old.worker(), new.worker():
+        wait_until(lambda: all(status(job) == COMPLETED for job in jobs))
+
+
 def findings(app: App) -> list[tuple[str | None, str | None]]:
     return [(finding.id or finding.handler, finding.kind) for finding in app.check()]
 
