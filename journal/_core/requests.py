@@ -40,6 +40,7 @@ class Context(msgspec.Struct, kw_only=True):
         unsent: `(intent, event that ends it)` pairs to commit once the server is available, keyed by `id(pair)`.
         postponed: Other decisions whose commit failed and has to be repeated, keyed by `id(decision)`.
         deliver: Returns the write that delivers an outbox entry's value to a job, at a time.
+        apply_late_failure: Extends the write of a late failure, so that the jobs which wait for its effect go on.
         polling: Lets calls of `wait` share one poll of a remote store. The entry "poller" identifies the call that
             polls, and "head" is the last position that it read.
     """
@@ -57,6 +58,7 @@ class Context(msgspec.Struct, kw_only=True):
     unsent: dict[int, tuple[EffectEntry, EffectEntry]] = {}
     postponed: dict[int, Decision] = {}
     deliver: Callable[[Reader, OutboxRow, int], Write]
+    apply_late_failure: Callable[[Reader, Write, EffectEntry], Write]
     polling: dict[str, Any] = {}
 
 

@@ -3,6 +3,8 @@
 Such a `LATE` event changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
 it. If an at-most-once effect has run again meanwhile, the event marks a *known duplicate* until an operator
 acknowledges it. An event that was dealt with is superseded by a copy whose `via` is not `RUN`.
+
+A late failure is applied in the commit that reports it, or not at all.
 """
 
 from __future__ import annotations
@@ -13,13 +15,16 @@ from typing import Final
 
 from journal import _records as records, _store as store
 from journal._core.effects import ledger
+from journal._core.effects.reading import read_late_events
 from journal._core.jobs import changes, reading
 from journal._core.jobs.states import combine, supersede
 from journal._core.requests import Context, Read, Steps
+from journal._job_keys import Topic
 from journal._records import EffectEntry, Via
 from journal._store import LATE_SUCCESSES, Decision, Reader, Row, SpaceClass, Write
 
 REASON: Final = "its owner reported the success late"
+FAILURE_REASON: Final = "its owner reported late that it was not performed"
 
 
 def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
@@ -103,3 +108,24 @@ def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
     if entry.phase is records.UNCERTAIN:
         return entry.via is not records.VIA_RESOLVE
     return entry.phase in (records.FAILED, records.RELEASED)
+
+
+def apply_failure(reader: Reader, write: Write, ending: EffectEntry) -> Write:
+    """Extend the write of a `LATE` event. If it proves that an effect did not happen, wake the jobs that it blocks.
+
+    Without such a job nothing would run the effect again, so it is left to an operator.
+    """
+    state = ledger.read_effect(reader, ending.key)
+    if state is None or ending.phase is not records.FAILED or ending.guarantee is not records.AT_MOST_ONCE:
+        return write
+    entry = state.record
+    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (ending.owner, ending.attempts, ending.first_at)
+    is_given_up = entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE
+    has_succeeded = any(row.record.reason == records.ACCEPTED.label for row in read_late_events(reader, entry.key))
+    if not is_same_attempt or not is_given_up or has_succeeded:
+        return write
+    if not reading.read_waiters(reader, Topic.RESOLUTION + entry.key):
+        return write
+    failed = ledger.follow(state, records.FAILED, ending.at, records.VIA_RESOLVE, reason=FAILURE_REASON)
+    settled = combine([write, ledger.advance(state, [failed], SpaceClass.OUTCOME)])
+    return changes.waking_jobs(settled, failed).decide(reader, {})

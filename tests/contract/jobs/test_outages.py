@@ -177,6 +177,30 @@ def test_late_success_settles_an_uncertain_effect_and_wakes_its_job(cluster: Sit
     assert (job.result(0), cluster.admin.status().needs_operator) == ("first", False)
 
 
+def test_late_failure_settles_an_uncertain_effect_and_wakes_its_job(cluster: Site) -> None:
+    with cut_off(cluster, result=NotPerformed()) as job:
+        cluster.recover()
+        assert status(job) == ("parked", "uncertain")
+    cluster.run()
+    assert (job.result(0), cluster.admin.status().needs_operator) == ("second", False)
+
+
+def test_late_failure_leaves_an_effect_to_the_operator_if_its_job_went_on(cluster: Site) -> None:
+    with cut_off(cluster, result=NotPerformed(), on_uncertain="continue") as job:
+        cluster.recover()
+    cluster.run()
+    assert (job.result(0), cluster.admin.status().uncertain) == (None, 1)
+
+
+def test_late_failure_does_not_override_an_operator(cluster: Site) -> None:
+    with cut_off(cluster, result=NotPerformed()) as job:
+        cluster.recover()
+        cluster.admin.resolve(CHARGE, Uncertain(), **BY)
+        cluster.recover()
+    cluster.run()
+    assert status(job) == ("parked", "uncertain")
+
+
 def test_job_that_went_on_keeps_the_outcome_that_it_saw(cluster: Site) -> None:
     with cut_off(cluster, on_uncertain="continue") as job:
         cluster.recover()
