@@ -388,8 +388,8 @@ class Status(msgspec.Struct, _Response, frozen=True):
     Attributes:
         at: When the overview was made, in nanoseconds since the Unix epoch.
         head: The number of the journal's newest record.
-        needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `duplicates`, `refused`, `restore` and
-            `is_full` is set.
+        needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `abandoned`, `duplicates`, `refused`,
+            `restore` and `is_full` is set.
         pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
         waiting: The number of jobs that wait for something else, such as a time, a message or a retry.
@@ -398,6 +398,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
         uncertain: The number of effects that may or may not have happened, and that no operator has resolved.
         stalled: The number of interrupted or failed effects that no worker will continue. An `App` effect that
             certainly did not happen counts only if no caller saw the failure, as when an operator's resend fails.
+        abandoned: The number of running jobs whose process has died or is silent, and whose handler has no other worker.
         outbox: The number of jobs and messages that were sent with `connection=`, and that still wait in the outbox
             table to be moved into the journal.
         outbox_seconds: How long the oldest of those has waited, or 0.
@@ -428,6 +429,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
     backlog_seconds: float
     uncertain: int
     stalled: int
+    abandoned: int
     outbox: int
     outbox_seconds: float
     refused: int

@@ -352,6 +352,7 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
               (a request may still reach the provider), `in-flight` (the effect is running elsewhere), `restored` (a
               restore is not confirmed yet) or `storage-error`.
             - Pending: `limit` if the handler's `Limit.by` limit is full for this job.
+            - Running: `abandoned` if its process has died or is silent. Only `Admin.job` and `Admin.jobs` check that.
             - Cancelled: the text that was passed to `cancel`.
         error: The exception that stopped the handler's last run, as `Type: text`.
         result: The return value of a completed job. It is plain JSON if the handler's type is unknown or has changed.

@@ -33,10 +33,9 @@ def status(
 
     Exits with 1 if something needs an operator: a job is parked; an effect is uncertain, happened twice, or is stalled
     (no worker will continue it); the journal refused a submission from your own transaction (an outbox entry); a
-    restore is not confirmed; or the disk is full.
+    restore is not confirmed; the disk is full; or a dead worker has left jobs that no other worker can take over.
 
-    A dead worker's jobs show as running until another worker starts, and are not counted as stalled. If further jobs
-    are due, the command warns that they have no worker. It still exits with 0.
+    If jobs are due but have no worker, the command only warns.
     """
     with common.open_journal(path) as j:
         admin = Admin(j)
@@ -85,6 +84,8 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
     if current.restore:
         yield from describe_restore(current.restore)
         yield "Confirm it with `journal confirm-restored`."
+    if current.abandoned:
+        yield f"Abandoned jobs: {current.abandoned:,} (their worker has died). Start `journal worker` or call recover()."
     served = {name for worker in current.workers for name in worker.handlers}
     served |= {pause.name for pause in current.pauses if pause.kind == "handler"}
     for each in [each for each in current.handlers if each.backlog_seconds and each.name not in served][:limit]:

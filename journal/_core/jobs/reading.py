@@ -112,6 +112,14 @@ def read_workers(source: Store) -> dict[int, records.WorkerRow]:
     return {number: row for number, row in read_listed_workers(source).items() if is_alive(source, row.owner)}
 
 
+def observed_info(source: Store, row: Row[JobRecord]) -> JobInfo:
+    """Act like `info_of`, but give the reason `abandoned` to a running job whose process has ended or is silent."""
+    info = info_of(row)
+    if info.status == "running" and not is_alive(source, row.record.owner):
+        return msgspec.structs.replace(info, reason="abandoned")
+    return info
+
+
 def is_alive(source: Store, owner: int) -> bool:
     """Return whether an owner has neither ended nor become silent."""
     status = source.owner_status(owner)

@@ -215,7 +215,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     children = Counter(child.record.status for child in job_reading.children_of(store, key))
     missing_call, new_call = _diverging_calls(job, by_id)
     return JobDetail(
-        job=info_of(row),
+        job=job_reading.observed_info(store, row),
         operation=decode_json(operation.record.payload or b"null"),
         is_erased=job.result == ERASED,
         effects=effects,

@@ -19,13 +19,13 @@ from journal._admin_values import JobFilter, JobPage
 from journal._codec.keys import check_name
 from journal._core.jobs import reading
 from journal._core.jobs.intake import check_labels
-from journal._core.jobs.reading import JobName, first_rows, info_of
+from journal._core.jobs.reading import JobName, first_rows, observed_info
 from journal._core.log.streams import read_epoch
 from journal._core.maintenance.failures import GROUP_ID, group_of
 from journal._core.validation import check_int
 from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal._records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, TombstoneRecord
-from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, pack_u64, prefix_end, scan_valid
+from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, Store, pack_u64, prefix_end, scan_valid
 from journal.values import JobInfo
 
 T = TypeVar("T")
@@ -121,7 +121,7 @@ def _check_parent(parent: Any) -> JobName:
     raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
 
 
-def job_page(reader: Reader, selection: Selection, after: Any, limit: Any, now: int) -> JobPage:
+def job_page(reader: Store, selection: Selection, after: Any, limit: Any, now: int) -> JobPage:
     """Return one page of the selected jobs. See `Admin.jobs`."""
     check_int(limit, "limit", 1)
     jobs: list[JobInfo] = []
@@ -131,7 +131,7 @@ def job_page(reader: Reader, selection: Selection, after: Any, limit: Any, now: 
         if last and ((match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
             return JobPage(jobs, f"{last[0].hex()}:{last[1]}")
         if match:
-            jobs.append(info_of(match))
+            jobs.append(observed_info(reader, match))
         last = place
     return JobPage(jobs, None)
 

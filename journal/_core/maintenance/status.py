@@ -52,6 +52,7 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
     first_entries = [outbox.entry_of(row) for row in job_reading.first_rows(store, OUTBOX, 1)]
     ages = [(now - entry.at) / 1e9 for entry in first_entries if not entry.reason]  # A malformed one has no time.
     duplicates = sum(1 for _ in late_successes.read_duplicates(store))
+    abandoned = _count_abandoned(store, listed)
     pauses = _pauses(store)
     refused = store.count(REFUSED)
     is_full = store.is_full() or any(worker.is_full for worker in listed)
@@ -63,10 +64,11 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
     return Status(
         at=now,
         head=head,
-        needs_operator=bool(counts["parked"] or phases or duplicates or refused or restore or is_full),
+        needs_operator=bool(counts["parked"] or abandoned or phases or duplicates or refused or restore or is_full),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
         uncertain=phases.count(UNCERTAIN),
         stalled=len(phases) - phases.count(UNCERTAIN),
+        abandoned=abandoned,
         outbox=store.count(OUTBOX),
         outbox_seconds=max([0.0, *ages]),
         refused=refused,
@@ -84,6 +86,14 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         schedules=schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone),
         **counts,
     )
+
+
+def _count_abandoned(store: Store, listed: Collection[WorkerRow]) -> int:
+    """Count the jobs of dead or silent processes that none of the `listed` workers will take over."""
+    served = {name for worker in listed for name in worker.handlers}
+    claims = [row.record for row in scan_valid(store, keys.CLAIMS, prefix_end(keys.CLAIMS))]
+    owners = Counter(job.owner for job in claims if job.status == "running" and job.handler not in served)
+    return sum(count for owner, count in owners.items() if not job_reading.is_alive(store, owner))
 
 
 def _pauses(reader: Reader) -> list[Pause]:

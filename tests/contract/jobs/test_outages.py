@@ -302,6 +302,26 @@ def test_only_the_jobs_of_the_dead_worker_are_taken_over(cluster: Site) -> None:
         assert (work.job("dead").result(0), status(work.job("alive"))) == ("taken over", ("running", None))
 
 
+def test_status_reports_the_jobs_of_a_dead_worker_that_no_worker_takes_over(cluster: Site) -> None:
+    body, dead = BlockingStub(), cluster.app
+    dead.handler(name="work")(lambda _: body()).submit(1, id="a")
+    cluster.start()
+
+    def report() -> Any:
+        current = cluster.admin.status()
+        reasons = {cluster.admin.jobs().jobs[0].reason, cluster.admin.job("work", "a").job.reason}
+        return current.abandoned, current.needs_operator, reasons
+
+    with dead.worker():
+        try:
+            body.wait_until_entered()
+            assert report() == (0, False, {None})
+            cluster.app.journal._store.retire_owner(dead.journal._store.owner)
+            assert report() == (1, True, {"abandoned"})
+        finally:
+            body.open()
+
+
 def test_worker_waits_for_a_server_that_cannot_be_reached(postgres_url: str) -> None:
     logger = RecordingLogger()
     app = App(f"postgresql://postgres@127.0.0.1:{free_port()}/shop", logger=logger, wait_timeout=0)
