@@ -303,7 +303,8 @@ class EffectDefinition(StepDefinition):
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
         yield from self._warn_if_blocking()
-        return (yield from direct.DirectCall(session.app, call, self.policy, encoded, arguments).run())
+        direct_call = direct.DirectCall(session.app, call, self.policy, encoded, arguments)
+        return (yield from direct_call.run(scope.caller_root(session)))
 
     def _call_in_job(
         self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn

@@ -182,7 +182,7 @@ class Handler(Generic[Operation, Returned, Result]):
         hooks, handler = session.handle.hooks, session.app.handlers[self.name]
         is_untyped = hooks.schema.type_codec.type is Any or handler.schedule is not None
         schema = handler.schema if is_untyped else hooks.schema
-        return Submitter(session.ctx, hooks, handler, schema, scope.caller_root(self._sessions))
+        return Submitter(session.ctx, hooks, handler, schema, scope.caller_root(session))
 
     def _append(
         self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None

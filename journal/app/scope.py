@@ -214,10 +214,10 @@ def acting_scope(sessions: Sessions) -> JobScope | None:
     return None if scope is None or scope.is_leaving_hooks else scope
 
 
-def caller_root(sessions: Sessions) -> int:
-    """Return the `JobRecord.root` for a job that the current code submits, even from an effect, a step or a hook."""
+def caller_root(session: Session) -> int:
+    """Return the `JobRecord.root` for work that the current code starts, even in an effect, a step or a hook."""
     current = _current.get()
-    if current is None or current.sessions is not sessions:
+    if current is None or current.sessions.registry is not session.registry:
         return 0
     job = current.execution.job
     return job.root or job.operation

@@ -161,15 +161,10 @@ class JobCall(AppCall):
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
             yield from late_successes.apply_for_key(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
-        may_be_restored = ctx.store.is_restored or self._execution.app.was_restored
-        if may_be_restored and self.call.intent.reconcile is not None:
-            mark: RestoredRow | None = yield Read(read_restored)
-            is_older = mark is not None and (
-                not mark.confirmed_at or (job.root or job.operation) <= mark.confirmed_head
-            )
+        if mark := (yield from self.find_restore(self._execution.app, job.root or job.operation)):
             known = self._execution.history.record_of(self._record)
-            is_checked = mark is not None and known is not None and known.checked_restore == mark.at
-            if mark is not None and is_older and not is_checked and (state is None or state.position <= mark.head):
+            is_checked = known is not None and known.checked_restore == mark.at
+            if not is_checked and (state is None or state.position <= mark.head):
                 self._restore = mark
                 self.probes = state is None or not ledger.is_open(state)
         return state

@@ -19,7 +19,7 @@ from journal._core.jobs.states import supersede
 from journal._core.jobs.supervisors import AppCall, Failure, is_permanent
 from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._records import UNCERTAIN, CallRecord, EffectEntry
+from journal._records import UNCERTAIN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 
 T = TypeVar("T")
@@ -71,10 +71,13 @@ class DirectCall(AppCall):
             arguments=arguments,
             has_excluded=policy.has_excluded,
         )
+        self._restore: RestoredRow | None = None
 
-    def run(self) -> Steps[Any]:
-        """Return the effect's result."""
+    def run(self, root: int = 0) -> Steps[Any]:
+        """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
         self.permit.counts()
+        if root:
+            self._restore = yield from self.find_restore(self._recorder.app, root)
         try:
             state = yield from _when_permitted(self._recorder.app, self.policy, self.permit, self._attempt)
         except Exception:
@@ -85,7 +88,25 @@ class DirectCall(AppCall):
 
     def _attempt(self) -> Steps[Row[EffectEntry]]:
         state = yield self.call.read_state()
+        mark = self._restore
+        if mark is not None and (state is None or (state.position <= mark.head and not is_open(state))):
+            if found := (yield from self._probe(state, mark)):
+                return found
+            self.probes, self._restore = False, None
         return (yield from self.settle(state))
+
+    def _probe(self, state: Row[EffectEntry] | None, mark: RestoredRow) -> Steps[Row[EffectEntry] | None]:
+        """Look for an attempt that a restore has lost. Return its outcome, or `None` if the effect may run."""
+        asked_at, quiet_at = self.call.ctx.now(), mark.at + self.call.grace()
+        self.probes = True
+        try:
+            return (yield from self.settle(state))
+        except errors.EffectUnresolvedError as error:
+            if error.reason != "restored" or not mark.confirmed_at:
+                raise
+        if asked_at < quiet_at:
+            raise errors.EffectUnresolvedError(self.call.key, "too-early", retry_at=quiet_at)
+        return None
 
     def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
         """Store the arguments with the intent."""

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from journal._core.effects.ledger import record_of
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.execution import Execution
-from journal._core.jobs.options import Policy
+from journal._core.jobs.options import AppContext, Policy
 from journal._core.jobs.permits import Permit
-from journal._core.requests import Reconcile, Steps
-from journal._records import IDEMPOTENT, CallRecord, EffectEntry
-from journal._store import Row, Write
+from journal._core.requests import Read, Reconcile, Steps
+from journal._records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
+from journal._store import Row, Write, read_restored
 from journal.errors import (
     EffectUncertainError,
     NotPerformed,
@@ -104,6 +104,14 @@ class AppCall(ABC):
         """For an intent that is not committed, keep the lookup's finding that the last attempt was not performed."""
         if write.records[:-1]:
             yield replace(write, records=write.records[:-1])
+
+    def find_restore(self, app: AppContext, root: int) -> Steps[RestoredRow | None]:
+        """Return the restore that may have lost an attempt of a job with this `root`, if the effect has a lookup."""
+        if self.call.intent.reconcile is None or not (app.ctx.store.is_restored or app.was_restored):
+            return None
+        mark: RestoredRow | None = yield Read(read_restored)
+        is_newer = mark is not None and mark.confirmed_at and root > mark.confirmed_head
+        return None if is_newer else mark
 
     def settle(self, hint: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
         """Run the effect protocol once."""

@@ -136,6 +136,29 @@ def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, a
     assert (status(job), site.done) == (COMPLETED, ["charge"])
 
 
+@pytest.mark.lmdb
+@pytest.mark.parametrize("has_happened", [False, True])
+def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
+    site: Site, app: App, tmp_path: Path, has_happened: bool
+) -> None:
+    times: list[int] = []
+    charge = app.effect(name="charge", key=lambda order: order, grace=60)(lambda order: times.append(site.clock()))
+    charge.reconcile(lambda: "found" if times else None)
+    tool = app.step(name="tool")(lambda order: charge(order))
+    job = app.handler(name="fulfil")(lambda order: tool(order)).submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+    restored_at = site.clock()
+    if has_happened:
+        site.run()
+
+    restore(site, tmp_path / "backup")
+    site.recover()
+    app.journal.confirm_restored()
+    site.run()
+    assert (status(job), len(times)) == (COMPLETED, 1)
+    assert has_happened or times[0] >= restored_at + 60 * 10**9
+
+
 @contextlib.contextmanager
 def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options: Any) -> Iterator[Any]:
     """Within the block, a worker is silent in the middle of an effect, and `cluster.app` is another. It then succeeds."""
