@@ -108,7 +108,7 @@ class EffectEntry(Stored, frozen=True, tag=2):
         not_after: The deadline of the attempt, or 0.
         proof: The effect's result, as JSON.
         started_at: The time of the latest intent, in an event that leaves the effect unfinished; otherwise 0.
-        may_have_happened: Whether an attempt that has ended may have reached the recipient.
+        may_have_happened: Whether an attempt that has ended may have reached the provider.
     """
 
     phase: Phase

@@ -74,7 +74,7 @@ class RetryAfter(NotPerformed):
         self.why = str(self)
 
     def __str__(self) -> str:
-        return f"the recipient asked to retry after {self.delay:g} s"
+        return f"the provider asked to retry after {self.delay:g} s"
 
 
 class JournalError(Exception):
@@ -277,12 +277,12 @@ _UNRESOLVED: Final = {
         "return a storable proof from reconcile, or record one with resolve()",
     ),
     "too-early": (
-        "the recipient has no record of the effect, but the request may still arrive",
+        "the provider has no record of the effect, but the request may still arrive",
         "call again after the grace period, which ends at this error's retry_at",
     ),
     "restored": (
         "the journal was restored from a backup, and the effect may have run after the backup was made",
-        "check the recipient's records, then call confirm_restored() or run `journal confirm-restored`",
+        "check the provider's records, then call confirm_restored() or run `journal confirm-restored`",
     ),
     "owner-silent": (
         "the process that started the effect is not responding and may still perform it",
@@ -290,7 +290,7 @@ _UNRESOLVED: Final = {
     ),
     "uncertain": (
         f"{_UNKNOWN} and will not be repeated",
-        "check the recipient's records, then call resolve() with Accepted or NotPerformed",
+        "check the provider's records, then call resolve() with Accepted or NotPerformed",
     ),
 }
 """The explanation and the next step for each reason. `None` means that the next step is another call."""
@@ -433,7 +433,7 @@ class EffectPrunedError(_EffectError):
     def __str__(self) -> str:
         return (
             f"effect {self.key!r} has already run, but its result was pruned (position {self.position}); "
-            "look it up at the recipient, or call clear_effect() to let it run a second time"
+            "look it up at the provider, or call clear_effect() to let it run a second time"
         )
 
 

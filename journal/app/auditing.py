@@ -38,7 +38,7 @@ def audit(session: Session, since: Any, until: Any, loop: asyncio.AbstractEventL
     has_expired = periods is not None and start < session.ctx.now() - periods.retention
     if has_expired and any(finding.kind == "unknown" for finding in findings):
         raise ValueError(
-            f"the effects of {format_time(start)} UTC expired during the audit, so the recipients' records of them look "
+            f"the effects of {format_time(start)} UTC expired during the audit, so the providers' records of them look "
             "unknown; pass a later time as since"
         )
     return findings

@@ -109,7 +109,7 @@ def audit(
     ] = None,
     *,
     target: Annotated[
-        str | None, typer.Option("--app", metavar="MODULE:APP", help="Ask the recipients of this App's effects.")
+        str | None, typer.Option("--app", metavar="MODULE:APP", help="Ask the providers of this App's effects.")
     ] = None,
     since: Annotated[
         str | None,
@@ -131,14 +131,14 @@ def audit(
     Exits with 1 if there are differences.
     """
     if target is not None and since is not None and path is None:
-        _audit_recipients(target, since, until, as_json)
+        _audit_providers(target, since, until, as_json)
     elif logs and (target, since, until) == (None, None, None):
         _audit_logs(path, logs, as_json)
     else:
         common.fail("missing or conflicting arguments; pass either --app with --since, or PATH with log files")
 
 
-def _audit_recipients(target: str, since: str, until: str | None, as_json: bool) -> None:
+def _audit_providers(target: str, since: str, until: str | None, as_json: bool) -> None:
     period = _parse_time(since, "--since"), None if until is None else _parse_time(until, "--until")
     app = import_app(target)
     with common.handle_errors(), progress("comparing", hidden=as_json):

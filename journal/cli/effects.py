@@ -16,7 +16,7 @@ from journal.cli import actions, common
 
 _HINTS = {
     "unfinished": "run recovery, call each effect again, or use `journal resolve` (exit status 1)",
-    "uncertain": "these are not retried; check with the recipient and record the outcome with `journal resolve`",
+    "uncertain": "these are not retried; check with the provider and record the outcome with `journal resolve`",
 }
 _CELL_CHARS_MAX = 100
 """The maximum cell width. It fits a `Committed.effect_key` with a UUID, which has about 70 characters."""

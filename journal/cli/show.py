@@ -31,7 +31,7 @@ _DETAILS = ("key", "wait", "operation", "arguments", "proof", "value", "result",
 _HINTS = {
     "intent": "the effect may have happened; the next call with this key reconciles or retries it",
     "failed": "the next call with this key retries the effect",
-    "uncertain": "the outcome is unknown and the effect is not retried; check with the recipient",
+    "uncertain": "the outcome is unknown and the effect is not retried; check with the provider",
 }
 
 

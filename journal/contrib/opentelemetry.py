@@ -200,7 +200,7 @@ class OpenTelemetryLogger:
         attributes = {"journal.effect.outcome": outcome}
         self._outcomes.add(1, attributes)
         if outcome == "reused" or fields.get("via") == "resolve":
-            return  # no recipient was called
+            return  # no provider was called
         elapsed_ms = fields.get("elapsed_ms")
         if elapsed_ms is not None:
             self._duration.record(elapsed_ms / 1_000, attributes)

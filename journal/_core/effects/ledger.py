@@ -183,7 +183,7 @@ def scan_phases(reader: _store.Reader, *phases: _records.Phase) -> Iterator[_sto
 
 
 def may_have_happened(entry: _records.EffectEntry) -> bool:
-    """Return whether an unfinished effect may have reached its recipient."""
+    """Return whether an unfinished effect may have reached its provider."""
     return entry.phase is not _records.FAILED or entry.may_have_happened
 
 

@@ -578,7 +578,7 @@ class EffectCall(msgspec.Struct):
         return state
 
     def _reconcile(self, state: Row | None, owner: OwnerStatus | None, *, is_probe: bool) -> Steps[Row | None]:
-        """Look the effect up at its recipient, and return its state if that settles it.
+        """Look the effect up at its provider, and return its state if that settles it.
 
         Return `None` if a new attempt has started, or the caller must read the state again. `owner` is the intent's
         owner if that is silent. `is_probe` means that a restore may have lost the record of an attempt.

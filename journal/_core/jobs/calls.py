@@ -262,7 +262,7 @@ class JobCall(AppCall):
                 yield from self._after_failed_lookup(error)
 
     def _after_probe(self, started_at: int) -> Steps[None]:
-        """Handle an effect that has no record after a restore, and that the recipient does not know either."""
+        """Handle an effect that has no record after a restore, and that the provider does not know either."""
         mark = yield Read(read_restored)
         if not mark.confirmed_at:
             raise self._execution.wait("restored")

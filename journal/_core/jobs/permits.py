@@ -165,7 +165,7 @@ class Permit:
         return result
 
     def hold(self, error: RetryAfter) -> Steps[None]:
-        """Delay every caller of the call's counts, as the recipient has asked."""
+        """Delay every caller of the call's counts, as the provider has asked."""
         app, wanted, now = self._app, self.counts(), self._app.ctx.now()
         until = now + nanoseconds(error.delay)
         self.was_delayed = True

@@ -1,4 +1,4 @@
-"""Comparing an effect's outcomes with the records of its recipient. See `App.audit`."""
+"""Comparing an effect's outcomes with the records of its provider. See `App.audit`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from journal.values import Finding
 
 
 class Statement(msgspec.Struct, frozen=True):
-    """A recipient's records of one effect: the proofs by idempotency key. `grace` is in nanoseconds."""
+    """A provider's records of one effect: the proofs by idempotency key. `grace` is in nanoseconds."""
 
     proofs: dict[str | None, list[Any]]
     grace: int
@@ -37,7 +37,7 @@ def compare(source: Store, statements: Mapping[str, Statement], since: int, unti
         proofs = statement.proofs.get(key, [])
         if state is not None and (kind := _judge(source, state, len(proofs), since, until, statement.grace)):
             yield _finding(source, kind, call, state, proofs)
-    for table in (store.OPEN, store.EFFECTS) if unknown else ():  # Other effects may use the same recipient.
+    for table in (store.OPEN, store.EFFECTS) if unknown else ():  # Other effects may use the same provider.
         for row in store.checked(store.scan_all(source, table)):
             unknown.discard(idempotency_key(source.journal_id, row.record.key))
     for name, statement in statements.items():
@@ -63,7 +63,7 @@ def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecor
 
 
 def _judge(source: Store, state: Row[EffectEntry], count: int, since: int, until: int, grace: int) -> str | None:
-    """Return the kind of the finding for an effect of which the recipient has `count` records, if there is one."""
+    """Return the kind of the finding for an effect of which the provider has `count` records, if there is one."""
     entry = state.record
     if count > 1:
         kind = "duplicated"
@@ -108,9 +108,9 @@ def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[EffectEntry
     listed = ", ".join(map(repr, proofs))
     outcome = "has no outcome" if phase_of(state) == "intent" else f"is {phase_of(state)}"
     problems = {
-        "missing": "is accepted, but the recipient has no record of it",
+        "missing": "is accepted, but the provider has no record of it",
         "duplicated": f"happened {len(proofs)} times: {listed}",
-        "found": f"{outcome}, but the recipient has {listed}; resolve it as accepted",
+        "found": f"{outcome}, but the provider has {listed}; resolve it as accepted",
     }
     (job,) = reader.get([keys.JOBS + call.job])
     return Finding(
@@ -127,5 +127,5 @@ def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[EffectEntry
 
 def _unknown(name: str, key: str | None, proof: Any) -> Finding:
     identity = "no idempotency key" if key is None else f"the idempotency key {key!r}"
-    problem = f"the recipient of {name!r} has {proof!r} with {identity}, which the journal did not send"
+    problem = f"the provider of {name!r} has {proof!r} with {identity}, which the journal did not send"
     return Finding("effects", None, problem, kind="unknown", proofs=(proof,))

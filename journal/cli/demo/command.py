@@ -31,7 +31,7 @@ Each service should perform one effect per webhook, and is killed {kills} times.
   mark-after   no journal; marks a webhook as done after the effect
   mark-before  no journal; marks a webhook as done before the effect
 
-The effects go to three kinds of recipient, which do the counting.
+The effects go to three kinds of provider, which do the counting.
 
   idempotent   ignores repeated requests, so a retry is safe
   queryable    can look up a request; one that is not found may still arrive,
@@ -115,7 +115,7 @@ def demo(
 
 def _print_results(results: dict[str, Result]) -> None:
     columns = [Column(name, justify="right") for name in _COLUMNS]
-    table = Table("service", "recipient", *columns, box=box.SIMPLE, show_edge=False, padding=(0, 1, 0, 0))
+    table = Table("service", "provider", *columns, box=box.SIMPLE, show_edge=False, padding=(0, 1, 0, 0))
     for service, result in results.items():
         for kind, counts in result.recipients.items():
             cells = [(getattr(counts, name), style) for name, style in _COLUMNS.items()]
