@@ -78,6 +78,7 @@ class Queue:
 
     Attributes:
         worker: The worker's ID, under which jobs can be assigned to it.
+        is_stale: Whether `invalidate` was called since the last survey.
         next_timer_at: When this worker should fire the first row of `TIMERS`.
         unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
@@ -86,6 +87,7 @@ class Queue:
 
     def __init__(self, app: AppContext, handlers: Collection[HandlerSpec], worker: int) -> None:
         self.worker = worker
+        self.is_stale = True
         self.next_timer_at = TIME_MAX
         self.unadmitted: dict[str, int] = {}
         self.foreign_lanes: dict[bytes, int] = {}
@@ -97,7 +99,7 @@ class Queue:
         self._paused: set[str] = set()
         self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
         self._is_isolating = False
-        self._head = -1
+        self._head = 0
         self._is_growing = False
         self._listed: list[bytes] = []
         self._submitted: deque[str] = deque()
@@ -108,12 +110,7 @@ class Queue:
 
     def invalidate(self) -> None:
         """Make the next `survey` read everything, even if the log has not grown."""
-        self._head = -1
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether `invalidate` was called since the last survey."""
-        return self._head < 0
+        self.is_stale = True
 
     def submitted(self, stream: str) -> None:
         """Note that this process has appended to a stream."""
@@ -136,14 +133,13 @@ class Queue:
         return self._listed != listed
 
     def _survey(self, basis: Basis, reader: Reader) -> None:
-        previous, self._head = self._head, 0
+        self.is_stale = False  # Another thread may call `invalidate` during the reads.
         # In this order, a job is found even if another worker fires its timer between the reads.
         head, handlers, timers, ready, workers = store.read_together(
             reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
         )
-        if not self.is_stale:  # Otherwise another thread has called `invalidate` since the reads began.
-            self._head = head
-        self._is_growing = previous not in (head, -1)
+        self._is_growing = head != self._head
+        self._head = head
         self._listed = workers
         self._note_handlers(handlers)
         self._note_timer(timers)
