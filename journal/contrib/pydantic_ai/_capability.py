@@ -65,10 +65,14 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         )
 
     def for_agent(self, agent: Any) -> Any:
-        """Return a copy of this capability for one agent, and declare that agent's step and effect on the app.
+        """Return a copy of this `JournalDurability` that records the calls of `agent`.
 
-        Pydantic AI calls this when the agent is created. It raises `UserError` if that happens inside a job, so create
-        your agents at module level.
+        Pydantic AI calls this when the agent is created. It registers two functions on the app: the step `<name>.step`,
+        which records model requests and other calls that are safe to repeat, and the effect `<name>.tool`, which
+        records the tool calls that must run at most once. By default, `<name>` is the agent's name.
+
+        Raises:
+            UserError: The agent is created inside a job, or has no name. Create named agents at module level.
         """
         if self.in_durable_context:
             message = f"agent {agent.name!r} was made durable inside a job; create it at module level"
@@ -113,9 +117,19 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         return Waiter(self._app, self._backend)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Body) -> Any:
-        """Run the agent, and keep track of the run if it is in a job. Pydantic AI calls this around each run.
+        """Perform one agent run, such as a call of `agent.run()`, and return its result. Pydantic AI calls this.
 
-        It raises `UserError` for a run that could not be resumed correctly after a crash.
+        In a job, it first checks that the run's ID is unused, because a replay finds the run's recorded model requests
+        and tool calls by that ID. It also remembers which run is in progress, so that a wait for a tool approval is
+        recorded as part of that run. Outside a job, it only runs the agent.
+
+        Args:
+            ctx: Pydantic AI's context for the run, which has the `run_id`.
+            handler: Pydantic AI's function that performs the run. It is not an `@app.handler`.
+
+        Raises:
+            UserError: The job's handler is not `async def`, or the job has already run this agent with the same
+                `run_id`.
         """
         if not self.in_durable_context:
             return await handler()
