@@ -2,6 +2,7 @@
 
 import itertools
 import pathlib
+import re
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from journal._core.jobs import states
@@ -9,33 +10,22 @@ from journal._records import STATUSES, Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"
-BEGIN = "<!-- begin of what docs/diagrams.py prints -->\n"
-END = "<!-- end of what docs/diagrams.py prints -->\n"
-
-TITLES = {
-    Guarantee.AT_MOST_ONCE: "At most once: `effect`",
-    Guarantee.IDEMPOTENT: "Idempotent: `run_effect`",
-}
-
-
-def render() -> str:
-    """Return the generated Markdown: the diagrams, then the tables."""
-    diagrams = [line for guarantee in Guarantee for line in diagram(guarantee)]
-    return "\n".join([*job_diagram(), *diagrams, *calls(), *negative_answers()])
+GENERATED = re.compile(r"(<!-- docs/diagrams.py: ([\w ]+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
+"""A generated part of the page: its first line, its name and its last line."""
 
 
 def job_diagram() -> list[str]:
     """Return a Mermaid diagram of the job statuses, with the events on the arrows."""
-    lines = ["## Jobs", "", "```mermaid", "stateDiagram-v2", "    [*] --> pending: append"]
+    lines = ["```mermaid", "stateDiagram-v2", "    [*] --> pending: append"]
     for before, after in itertools.product(STATUSES, repeat=2):
         if events := [event for event, changes in states.TRANSITIONS.items() if changes.get(before) == after]:
             lines.append(f"    {before} --> {after}: {', '.join(events)}")
-    return [*lines, "```", ""]
+    return [*lines, "```"]
 
 
 def diagram(guarantee: Guarantee) -> list[str]:
     """Return a Mermaid diagram with one arrow per transition."""
-    lines = [f"## {TITLES[guarantee]}", "", "```mermaid", "stateDiagram-v2"]
+    lines = ["```mermaid", "stateDiagram-v2"]
     restricted = OPERATOR_ONLY | IDEMPOTENT_ONLY if guarantee is Guarantee.AT_MOST_ONCE else OPERATOR_ONLY
     for before, allowed in TRANSITIONS.items():
         if before is Phase.CLEARED:
@@ -47,7 +37,7 @@ def diagram(guarantee: Guarantee) -> list[str]:
                     continue  # `resolve` records only outcomes
                 label = ": resolve"
             lines.append(f"    {state(before)} --> {state(after)}{label}")
-    return [*lines, "```", ""]
+    return [*lines, "```"]
 
 
 def state(phase: Phase | None) -> str:
@@ -59,13 +49,17 @@ def calls() -> list[str]:
     """Return the decision table for a call of an effect."""
     labels = {None: None, False: "no", True: "yes"}
     rows = [[c.phase, labels[c.is_repeatable], labels[c.is_unconfirmed], c.verdict, c.why] for c in CASES]
-    return ["## Calls", "", *table(["Record", "Repeatable", "Unconfirmed", "Action", "Reason"], rows), ""]
+    return table(["Record", "Repeatable", "Unconfirmed", "Action", "Reason"], rows)
 
 
 def negative_answers() -> list[str]:
     """Return the decision table for a lookup that finds no proof."""
-    rows = [[attempt, *results] for attempt, results in NEGATIVE_ANSWERS.items()]
-    return ["## Lookups without a proof", "", *table(["Last attempt", "`None`", "`NotPerformed`"], rows), ""]
+    texts = {"uncertain": "becomes uncertain", "run": "runs again"}
+    rows: list[list[str | None]] = [
+        [attempt, *(texts.get(result, f"unresolved (`{result}`)") for result in results)]
+        for attempt, results in NEGATIVE_ANSWERS.items()
+    ]
+    return table(["Last attempt", "The lookup returns `None`", "The lookup raises `NotPerformed`"], rows)
 
 
 def table(head: list[str], rows: list[list[str | None]]) -> list[str]:
@@ -75,10 +69,15 @@ def table(head: list[str], rows: list[list[str | None]]) -> list[str]:
 
 
 def renew(text: str) -> str:
-    """Replace the generated part of the page."""
-    before, rest = text.split(BEGIN)
-    _, after = rest.split(END)
-    return f"{before}{BEGIN}\n{render()}\n{END}{after}"
+    """Replace the generated parts of the page."""
+    parts = {
+        "jobs": job_diagram(),
+        "at most once": diagram(Guarantee.AT_MOST_ONCE),
+        "idempotent": diagram(Guarantee.IDEMPOTENT),
+        "calls": calls(),
+        "lookups": negative_answers(),
+    }
+    return GENERATED.sub(lambda match: "\n".join([match[1], *parts[match[2]], "", match[3]]), text)
 
 
 if __name__ == "__main__":
