@@ -295,11 +295,17 @@ class Execution(Recorder):
 
     def diverge(self, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
         """End the execution because it has left the job's path."""
-        error = RuntimeError(
-            f"the replay would {action}, but has not reached {describe_call(missing.call)}, which may have happened; "
-            "make the decision in a step, guard a change of the code with app.patched(), "
-            "or retry the job with accept_changes=True"
-        )
+        if missing.call.kind == "wait":
+            problem = (
+                f"has not reached wait {missing.call.name!r}, which code with a call of app.patched() has started; "
+                "deploy that code again"
+            )
+        else:
+            problem = (
+                f"has not reached {describe_call(missing.call)}, which may have happened; "
+                "make the decision in a step, guard a change of the code with app.patched()"
+            )
+        error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
         if missing.is_certain or self.job.has_stalled or self.is_dry:
             new = () if call is None else (call.kind, call.key, call.name, call.arguments)
             return self.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))

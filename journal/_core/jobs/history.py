@@ -84,6 +84,7 @@ class History:
 
     def prepare(self, replay: Replay, *, checks_path: bool, is_async: bool) -> None:
         """Tell a replay which calls it has to expect."""
+        patch = None
         for name, row in self.calls.items():
             call = row.record
             if call.kind == "watch":
@@ -93,8 +94,14 @@ class History:
             replay.unreached[name] = call
             if position := self._outcome_position(row):
                 replay.outcomes[name] = position
-            if self.may_have_happened(call):
-                if checks_path and first_position(row) > self._job.accepted:
+            is_checked = checks_path and first_position(row) > self._job.accepted
+            if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
+                patch = name
+            if call.kind == "wait" and patch is not None and not call.cancelled_after:
+                replay.patched_waits[name] = patch
+                replay.required[name] = call
+            elif self.may_have_happened(call):
+                if is_checked:
                     replay.required[name] = call
             elif call.kind in ("effect", "patch") and not call.pinned and not call.is_skipped:
                 replay.skippable[name] = row

@@ -94,7 +94,9 @@ class Replay:
 
     Attributes:
         unreached: The recorded calls that the execution has not made again.
-        required: Those of them that are effects which may have happened.
+        required: Those of them that are effects which may have happened, or that are in `patched_waits`.
+        patched_waits: The waits that followed a patch which the execution has not reached, each with that patch. Older
+            code lacks the patch, and must not go around a wait that newer code has started.
         skippable: Those of them that are effects which certainly did not happen, or patches.
         outcomes: For each call that had an outcome when the execution began, the position of that outcome.
         blocked: The calls in progress that are waits, or are delayed by a limit.
@@ -108,6 +110,7 @@ class Replay:
         self.progress_at = self.started_at
         self.unreached: dict[CallId, CallRecord] = {}
         self.required: dict[CallId, CallRecord] = {}
+        self.patched_waits: dict[CallId, CallId] = {}
         self.skippable: dict[CallId, Row[CallRecord]] = {}
         self.outcomes: dict[CallId, int] = {}
         self.turns: set[Turn] = set()
@@ -144,10 +147,23 @@ class Replay:
                 return None
             self.progress_at = self._now()
             self.skippable.pop(call, None)
-            if self.required.pop(call, None) and not self.required:
-                for turn in self._held_back:
-                    turn.wake()
+            self._stop_requiring(call)
+            if record.kind == "patch":
+                for wait in [wait for wait, patch in self.patched_waits.items() if patch == call]:
+                    del self.patched_waits[wait]
+                    self._stop_requiring(wait)
             return record
+
+    def _stop_requiring(self, call: CallId) -> None:
+        if self.required.pop(call, None) and not self.required:
+            for turn in self._held_back:
+                turn.wake()
+
+    def bypassed_wait(self) -> CallRecord | None:
+        """Return one of the `patched_waits` that the handler's own thread or task made, and has not made again."""
+        with self._lock:
+            waits = [self.required[wait] for wait in self.patched_waits if wait in self.required]
+        return next((wait for wait in waits if wait.is_main), None)
 
     def wake_all(self) -> None:
         """Make every call in progress check whether the execution is ending."""

@@ -17,7 +17,7 @@ from journal._core.jobs.blocking import block
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.reading import JobName
 from journal._core.jobs.recording import Update
-from journal._core.jobs.replay import Turn, Wait, call_id
+from journal._core.jobs.replay import Missing, Turn, Wait, call_id
 from journal._core.jobs.states import supersede
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
@@ -52,10 +52,17 @@ def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any,
         call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
     yield from execution.reach(turn, call)
     if known is None:
-        execution.new_waits.add(call_id(call))
-        execution.stop_if_dry()
+        _begin_new(execution, turn, call)
         call = _count_renames(execution, call)
     return execution.history.record_of(call) or call
+
+
+def _begin_new(execution: Execution, turn: Turn, call: CallRecord) -> None:
+    """Start a wait that has no record, unless older code would put it in the place of one that newer code started."""
+    if turn.is_main and (bypassed := execution.replay.bypassed_wait()):
+        raise execution.diverge(f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+    execution.new_waits.add(call_id(call))
+    execution.stop_if_dry()
 
 
 def _count_renames(execution: Execution, call: CallRecord) -> CallRecord:
@@ -202,8 +209,7 @@ def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs
         yield from execution.take_turn(turn, known)
         return target
     if known is None:
-        execution.new_waits.add(call_id(call))
-        execution.stop_if_dry()
+        _begin_new(execution, turn, call)
     if target is None:
         (target,) = yield from find([name])
     topic = topics.job_topic(target.record)
@@ -242,6 +248,8 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
     )
     if call.answer is None:
         old, new = set(call.sources), set(wanted)
+        if old != new and call_id(call) in execution.replay.patched_waits:
+            raise execution.diverge("wait for other messages or jobs", Missing(call, is_certain=True), call)
         if old - new or (new - old and not needs_all):
             execution.new_waits.add(call_id(call))
         if call.sources != wanted:

@@ -260,6 +260,64 @@ def test_patch_that_a_rollback_has_bypassed_is_decided_again(site: Site) -> None
     assert (status(job), send.count, site.done) == (COMPLETED, 0, ["charge"])
 
 
+def release_with_approval(site: Site, version: str, old_wait: str = "none") -> Any:
+    app = site.deploy()
+    pay = site.effect("pay")
+
+    @app.handler
+    def payout(order: int) -> None:
+        if version == "without the patch" or (version == "new" and app.patched("approval")):
+            if app.wait_any("verdict", ["yes", "no"]) == "no":
+                return
+        elif old_wait == "other name":
+            app.wait_for("yes")
+        elif old_wait == "other sources":
+            app.wait_any("verdict", ["yes"])
+        pay()
+
+    return payout
+
+
+@pytest.mark.parametrize("old_wait", ["none", "other name", "other sources"])
+def test_old_code_does_not_go_around_a_patched_wait(site: Site, old_wait: str) -> None:
+    job = release_with_approval(site, "new").submit(1, id="a")
+    site.recover()
+    job.deliver("no")
+
+    job = release_with_approval(site, "old", old_wait).job("a")
+    site.recover()
+    assert status(job) == ("parked", "diverged")
+    assert "wait 'verdict', which code with a call of app.patched() has started" in job.info().error
+
+    job = release_with_approval(site, "new").job("a")
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED, [])
+
+
+def test_patch_may_be_removed_while_a_job_is_in_its_wait(site: Site) -> None:
+    release_with_approval(site, "new").submit(1, id="a")
+    site.recover()
+
+    job = release_with_approval(site, "without the patch").job("a")
+    assert list(site.app.check()) == []
+    job.deliver("yes")
+    site.recover()
+
+    assert (status(job), site.done) == (COMPLETED, ["pay"])
+
+
+def test_operator_may_let_old_code_go_around_a_patched_wait(site: Site) -> None:
+    release_with_approval(site, "new").submit(1, id="a")
+    site.recover()
+    job = release_with_approval(site, "old").job("a")
+    job.deliver("yes")
+    site.recover()
+
+    assert job.retry(accept_changes=True)
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED, ["pay"])
+
+
 def test_patched_gives_one_answer_for_a_name(site: Site, app: App) -> None:
     @app.handler
     def fulfil(order: int) -> list[bool]:
