@@ -66,6 +66,7 @@ class Runner:
         self._is_repeat = is_repeat
         self._result: bytes | None = None
         self._suspended_at: float | None = None
+        self._asleep_at_suspension: set[Task] = set()
         self._dropped: list[str] = []
 
     def _begin(self) -> Steps[Any]:
@@ -163,6 +164,8 @@ class Runner:
         module = getattr(self._definition.function.call, "__module__", None) or ""
         sleepers = {}
         for task, delay in self._scope.all_tasks.sleeps().items():
+            if self.execution.is_suspended() and delay <= TIMER_SECONDS and task not in self._asleep_at_suspension:
+                continue  # The task is unwinding, as in a `finally` block.
             name = application_function(task, module)
             if name or task in self._scope.tasks:
                 sleepers[task] = (name or describe_task(task), delay)
@@ -293,6 +296,7 @@ class Runner:
     def _note_suspension(self) -> None:
         endings = self.execution.endings
         if len(endings) == 1 and _is_durable_wait(endings[0]):
+            self._asleep_at_suspension = set(self._scope.all_tasks.sleeps())
             self._report_sleeping_tasks()
         self._watch_unwinding()
 

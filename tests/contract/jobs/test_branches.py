@@ -550,7 +550,8 @@ def test_call_after_a_short_asyncio_sleep_is_not_dropped(site: Site, app: App, s
 
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize(
-    "style,seconds", [(style, 3600) for style in ("forget", "wait", "gather", "stuck", "main")] + [("forget", 0.01)]
+    "style,seconds",
+    [(style, 3600) for style in ("forget", "wait", "gather", "stuck", "main")] + [("forget", 0.01), ("wait", 0.01)],
 )
 def test_job_is_parked_instead_of_dropping_a_sleeping_task(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, style: str, seconds: float
@@ -626,6 +627,35 @@ def test_sleeping_task_that_loses_no_call_does_not_park_the_job(
     assert status(job) == (("waiting", "event") if waits else COMPLETED)
     if style == "library":
         assert "sleep" in site.logger.only("task_dropped").values["task"]
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("cleanup", ["effect", "sleep"])
+def test_branch_that_cleans_up_after_the_suspension_does_not_park_the_job(site: Site, app: App, cleanup: str) -> None:
+    release = site.async_effect("release")
+
+    async def hold() -> None:
+        try:
+            await app.wait_for_async("payment")
+        finally:
+            if cleanup == "sleep":
+                await asyncio.sleep(0.02)
+            await release()
+
+    async def approve() -> None:
+        await app.wait_for_async("approval")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(approve(), hold())
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert (status(job), site.done) == (("waiting", "event"), [])
+    job.deliver("payment")
+    job.deliver("approval")
+    site.recover()
+    assert (status(job), site.done) == (COMPLETED, ["release"])
 
 
 @pytest.mark.usefixtures("impatient")
