@@ -320,9 +320,13 @@ class Runner:
         if scope.is_closed:
             return
         if not scope.execution.running:
-            self._dropped += [name for name, delay in self._find_sleepers().values() if delay > TIMER_SECONDS]
+            sleepers = self._find_sleepers()
             scope.cancellations += 1
             task.cancel()
+            # That also cancels the tasks that the handler awaits. The handler can still stop the others itself.
+            for sleeper, (name, delay) in sleepers.items():
+                if sleeper.cancelling() and delay > TIMER_SECONDS:
+                    self._dropped.append(name)
         task.get_loop().call_later(QUIET_SECONDS, self._cancel_if_stuck, scope, task)
 
     def abandon(self) -> Ending:

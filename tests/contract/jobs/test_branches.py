@@ -659,6 +659,35 @@ def test_branch_that_cleans_up_after_the_suspension_does_not_park_the_job(site: 
 
 
 @pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("cancels", [True, False])
+def test_handler_that_waits_for_a_suspended_branch_is_parked_only_if_it_leaves_its_heartbeat(
+    site: Site, app: App, cancels: bool
+) -> None:
+    async def heartbeat() -> None:
+        while True:  # noqa: ASYNC110 - a common way to write it
+            await asyncio.sleep(30)
+
+    async def consume(queue: asyncio.Queue[str]) -> None:
+        await app.wait_for_async(await queue.get())
+        queue.task_done()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        queue: asyncio.Queue[str] = asyncio.Queue()
+        queue.put_nowait("approval")
+        tasks = [asyncio.create_task(heartbeat()), asyncio.create_task(consume(queue))]
+        try:
+            await queue.join()
+        finally:
+            if cancels:
+                tasks[0].cancel()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == (("waiting", "event") if cancels else ("parked", "failed"))
+
+
+@pytest.mark.usefixtures("impatient")
 def test_suspension_of_a_task_that_is_never_awaited_is_not_logged(
     site: Site, app: App, caplog: pytest.LogCaptureFixture
 ) -> None:
