@@ -214,12 +214,14 @@ class Sessions:
             return ready
         pid = os.getpid()
         with self._locks.setdefault(pid, threading.RLock()):
+            previous = self._sessions.get(pid)
             session = self.current() or self._open(pid)
             if session.version != self.registry.version:
                 try:
                     session.prepare()
                 except Exception:
                     if session.version < 0:  # It has no users yet. Let a corrected app open the journal.
+                        self._sessions[pid] = previous or session  # The next one takes over from a failed session.
                         session.close()
                     raise
             return session

@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, Retry
+from journal import App, JournalBusyError, Retry
+from journal._core.jobs import intake
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
@@ -105,3 +106,27 @@ def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(si
         finally:
             socket.open()
         wait_until(lambda: site.clock.advance(1) or status(hung) == status(later) == COMPLETED)
+
+
+@pytest.mark.lmdb
+def test_jobs_beside_a_hung_call_are_rescued_if_the_first_reopening_fails(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = site.deploy(concurrency=3)
+    socket, busy = BlockingStub(), BlockingStub()
+    fetch = app.effect(name="fetch")(lambda: socket())
+    app.handler(name="poll")(lambda _: fetch()).submit(1, id="hung")
+    interrupted = app.handler(name="work")(lambda _: busy()).submit(1, id="interrupted")
+
+    with app.worker():
+        try:
+            socket.wait_until_entered()
+            busy.wait_until_entered()
+            register = Stub(JournalBusyError("journal", 1), intake.register)
+            monkeypatch.setattr(intake, "register", register)
+            app.journal._store._environment.closed_reason = "a commit failed"
+            busy.open()
+            wait_until(lambda: register.count > 1)
+            assert interrupted.result(TIMEOUT_SECONDS) == "proof"
+        finally:
+            socket.open()
