@@ -130,7 +130,11 @@ class Runner:
             self.execution.replay.is_sleeping = lambda: any(delay <= TIMER_SECONDS for delay in tasks.sleeps().values())
 
     def _report_sleeping_tasks(self) -> None:
-        """Warn about the tasks whose `asyncio.sleep` outlasts the execution, because they can make no more calls."""
+        """Warn about the tasks whose `asyncio.sleep` outlasts the execution, because they can make no more calls.
+
+        A task that the handler cancels at a suspension does not park the job. It may be a heartbeat, but also a
+        reminder that never fires, and only this warning reports that.
+        """
         if self._is_dry or self._is_repeat:
             return
         job = self.execution.job

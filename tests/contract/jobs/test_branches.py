@@ -688,6 +688,26 @@ def test_handler_that_waits_for_a_suspended_branch_is_parked_only_if_it_leaves_i
 
 
 @pytest.mark.usefixtures("impatient")
+def test_reminder_that_a_task_group_cancels_at_the_suspension_is_logged(site: Site, app: App) -> None:
+    remind = site.async_effect("remind")
+
+    async def remind_later() -> None:
+        await asyncio.sleep(3600)
+        await remind()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(remind_later())
+            await app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    assert status(job) == ("waiting", "event")
+    assert "remind_later" in site.logger.only("task_dropped").values["task"]
+
+
+@pytest.mark.usefixtures("impatient")
 def test_suspension_of_a_task_that_is_never_awaited_is_not_logged(
     site: Site, app: App, caplog: pytest.LogCaptureFixture
 ) -> None:
