@@ -1,5 +1,6 @@
 """Handling an incident from the command line."""
 
+import contextlib
 import json
 import re
 import shlex
@@ -17,7 +18,7 @@ from typer.testing import CliRunner, Result
 import journal
 from journal.cli.app import app
 from tests.support.cli import run, run_json
-from tests.support.incident import Collector, handler_of
+from tests.support.incident import Collector, abandon_job, handler_of
 
 Command = Callable[..., Result]
 
@@ -64,6 +65,19 @@ def test_outage_is_one_group_that_one_command_retries(collector: Collector, comm
     collector.app.recover()
     assert collector.charges == ["in-1", "in-2", "in-3"]
     assert "left out 1 job with an uncertain effect" in command("retry --all --reason again").stderr
+
+
+def test_status_fails_until_the_job_of_a_dead_worker_is_taken_over(tmp_path: Path) -> None:
+    abandon_job(tmp_path)
+    result = run("status", tmp_path)
+    assert result.exit_code == 1
+    assert "Abandoned jobs: 1 (their worker has died). Start `journal worker`" in result.stdout
+
+    with contextlib.closing(journal.App(tmp_path)) as service:
+        handler_of(service, name="work")(lambda _: None)
+        service.recover()
+    result = run("status", tmp_path)
+    assert (result.exit_code, "Abandoned" in result.stdout) == (0, False)
 
 
 def test_bulk_action_skips_what_changed_after_the_dry_run(collector: Collector, command: Command) -> None:

@@ -1,6 +1,8 @@
 """An app whose provider can fail, for the tests of handling an incident with `Admin`, the commands and the UI."""
 
 import contextlib
+import subprocess
+import sys
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -101,6 +103,17 @@ class Collector:
 
     def statuses(self) -> dict[str, str]:
         return {job.id: job.status for job in self.app.jobs(handler="collect")}
+
+
+def abandon_job(path: Path) -> None:
+    """Let a process die in the middle of job `a` of the handler `work`."""
+    script = """
+import os, sys, journal
+app = journal.App(sys.argv[1])
+app.handler(name="work")(lambda _: os._exit(9)).submit(1, id="a")
+app.recover()
+"""
+    assert subprocess.run([sys.executable, "-c", script, path], check=False).returncode == 9
 
 
 def report_success_late(j: Journal, key: Any, proof: bytes) -> None:

@@ -14,7 +14,7 @@ import journal
 from journal import App
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
-from tests.support.incident import Collector, handler_of
+from tests.support.incident import Collector, abandon_job, handler_of
 from tests.support.mailer import BY
 
 BULK = "bulk?action=retry&label=customer%3Dann"
@@ -91,6 +91,17 @@ def test_malformed_filter_is_explained_and_changes_nothing(tmp_path: Path, query
 
         assert ([answer.status_code for answer in answers], j.head()) == ([400, 400], head)
         assert query.partition("=")[0] in answers[1].text.partition('id="message"')[2]
+
+
+def test_overview_reports_the_job_of_a_dead_worker_until_it_is_taken_over(tmp_path: Path) -> None:
+    abandon_job(tmp_path)
+    app = App(tmp_path)
+    handler_of(app, name="work")(lambda _: None)
+    with app.journal, mounted(app) as client:
+        assert "A worker has died and left 1 running job." in client.get("").text
+        assert "Its worker has died" in client.get("job?handler=work&id=a").text
+        app.recover()
+        assert "has died" not in client.get("").raise_for_status().text
 
 
 def test_diverged_job_shows_both_calls_and_accepts_the_change(collector: Collector) -> None:
