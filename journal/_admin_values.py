@@ -57,6 +57,9 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         id: Pass it as `group=` to `Admin.jobs` or `Admin.preview` to select these jobs.
+        handler: The name of their handler.
+        status: Their status, such as "parked", or "waiting" if they wait for a retry.
+        reason: A short code for why they have that status, such as "retries-exhausted".
         effect: The name of the effect that stopped them, if there is one.
         error: The error of the oldest of the jobs.
         since: The earliest time at which one of the jobs got its current status, in nanoseconds since the Unix epoch.
@@ -210,8 +213,9 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         children: How many of the jobs that it submitted have each status, such as `{"completed": 3}`.
         awaited_jobs: Up to 20 unfinished jobs that it waits for, in a wait or because of `ordered_by`.
         awaited_events: The names under which it waits for a value from `Job.deliver`.
-        missing_call: If a replay took another path, the earlier call that the replay skipped.
-        new_call: The call that this replay was about to make instead, or `None` if it was about to complete.
+        missing_call: If a replay took another path, the earlier call that the replay skipped. Otherwise `None`.
+        new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
+            about to complete, or if there is no `missing_call`.
     """
 
     job: JobInfo
@@ -304,8 +308,9 @@ class LimitStatus(msgspec.Struct, _Response, frozen=True):
         concurrency: The most calls that may run at once, or `None`.
         rate: `(n, seconds)` if at most `n` calls may start in that many seconds, or `None`.
         running: The number of calls that are running. They are counted only if the limit has a `concurrency`.
-        waiting: The number of jobs that wait for the limit. Jobs that wait for a handler's limit count as pending
-            instead, unless it uses `Limit.by`. With very many `by` groups, this and `running` may be too low.
+        waiting: The number of jobs that wait for the limit. Jobs that wait for a handler's limit are left out,
+            unless `Limit.by` applies that limit separately to each group, such as each customer. With very many groups,
+            `waiting` and `running` may be too low.
         held_until: When the delay that a `RetryAfter` asked for ends, in nanoseconds since the Unix epoch, or `None`.
         is_saturated: Whether jobs are waiting for the limit, or it has no room for another call.
     """
@@ -396,9 +401,11 @@ class Status(msgspec.Struct, _Response, frozen=True):
         parked: The number of jobs that need an operator.
         backlog_seconds: How long the oldest work that is ready to run has waited, or 0 if there is none.
         uncertain: The number of effects that may or may not have happened, and that no operator has resolved.
-        stalled: The number of interrupted or failed effects that no worker will continue. An `App` effect that
-            certainly did not happen counts only if no caller saw the failure, as when an operator's resend fails.
-        abandoned: The number of running jobs whose process has died or is silent, and whose handler has no other worker.
+        stalled: The number of interrupted or failed effects that no worker will continue. An `@app.effect` call that
+            certainly did not happen is left out if its caller received the error. It counts if there was no caller to
+            receive it, as when an operator asked to send the effect again and that attempt failed.
+        abandoned: The number of running jobs whose process has died or stopped responding, and whose handler has no
+            other worker.
         outbox: The number of jobs and messages that were sent with `connection=`, and that still wait in the outbox
             table to be moved into the journal.
         outbox_seconds: How long the oldest of those has waited, or 0.

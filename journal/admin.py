@@ -75,9 +75,11 @@ class Admin:
     Create it from an open journal, as in `Admin(app.journal).status()`. It does not need your handlers' code. Its
     methods block, and threads may share it.
 
-    Methods that only read work on a read-only journal. They may miss a job that changes meanwhile, or count it twice.
-    Methods that change something take `actor`, the operator's name, and `reason`, an explanation. Both are stored with
-    the change, and logged as an `operator_action` event.
+    A read-only journal is enough for methods that change nothing. Those may miss a job that changes during the call, or
+    count it twice.
+
+    Methods that change something take `actor`, the operator's name, and `reason`, an explanation. Both are logged as an
+    `operator_action` event, and most methods also store them with the change.
 
     Many methods also take `expected_position`, which guards against acting on outdated information. Pass the `position`
     field of the job or effect that you read. If it has changed since, the action is rejected.
@@ -329,6 +331,9 @@ class Admin:
         For an effect, this also ends any delay that a `RetryAfter` has imposed on it or on its limits, and then returns
         `True`.
 
+        `name` is the name of that handler or effect. `actor` is your name and `reason` your explanation; both are
+        logged.
+
         To avoid ending a newer pause by someone else, pass the `Pause.position` that you saw in `status()` as
         `expected_position`. If the pause is a different one, it stays, and the result is `False`.
         """
@@ -353,6 +358,7 @@ class Admin:
 
         This is `Job.deliver` for a job that you know by its handler's name and its `id`. `actor` is your name and
         `reason` your explanation; both are stored. To send several values under one name, give each its own `event_id`.
+        To act only if the job is unchanged since you read it, pass its `JobInfo.position` as `expected_position`.
 
         Return `False` if the value is ignored, because a different value came first, the wait has timed out or the job
         has finished.
@@ -373,13 +379,13 @@ class Admin:
     ) -> None:
         """Record whether an uncertain effect happened, after you have checked with the provider.
 
-        Pass `Accepted(result)` if it happened, `NotPerformed(why)` if it did not, or `Uncertain()` if you cannot find
-        out. After `NotPerformed`, a job that is parked at the effect runs it again. **If the effect did happen, or its
-        request is still on the way, it then happens twice.**
+        `key` is the effect's key. As `outcome`, pass `Accepted(result)` if it happened, `NotPerformed(why)` if it did
+        not, or `Uncertain()` if you cannot find out. After `NotPerformed`, a job that is parked at the effect runs it
+        again. **If the effect did happen, or its request is still on the way, it then happens twice.**
 
         No job runs the effect again if it was called outside a job, or if its job has finished or made a later call,
-        even in a `finally` block. In that case, add `resend=True` to `NotPerformed`. A worker then makes one more
-        attempt with the stored arguments. The job's replays still see the old outcome.
+        even in a `finally` block. To run it again anyway, pass `resend=True` with `NotPerformed`. A worker then makes
+        one more attempt with the stored arguments. The job's replays still see the old outcome.
 
         `actor` is your name and `reason` your explanation. They are stored as `<reason> (by <actor>)`. To act only if
         the effect is unchanged since you read it, pass its `EffectRecord.position` as `expected_position`.
@@ -406,8 +412,15 @@ class Admin:
     ) -> None:
         """Test whether `Admin.resolve` would accept this outcome for an effect, without recording it.
 
-        Return `None` if it would, and otherwise raise the error that `resolve` would raise. The arguments are those of
-        `resolve`. Nothing is changed, so this works on a read-only journal.
+        `resolve` records whether an uncertain effect happened. This method returns `None` if that would succeed, and
+        otherwise raises the same error, such as `EffectConflictError`. It also works on a read-only journal.
+
+        Args:
+            key: The effect's key.
+            outcome: `Accepted(result)` if the effect happened, `NotPerformed(why)` if it did not, or `Uncertain()` if
+                you cannot find out.
+            resend: With `NotPerformed`, also test whether a worker could be asked to run the effect again.
+            expected_position: The `EffectRecord.position` that you read. The test fails if the effect has changed.
         """
         check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
@@ -421,6 +434,8 @@ class Admin:
 
     def acknowledge(self, key: Key, *, actor: str, reason: str, expected_position: int | None = None) -> bool:
         """Record that you have dealt with an effect that happened twice, for example by a refund.
+
+        `key` is the effect's key. `actor` is your name and `reason` your explanation; both are stored.
 
         `duplicates()` then no longer lists the effect. If it has several entries there, you can remove just one by
         passing its `Duplicate.position` as `expected_position`. Return `False` if there was nothing to acknowledge.
@@ -448,6 +463,8 @@ class Admin:
         The handler's unfinished jobs are cancelled, and none of its jobs is listed any longer. The app's `retention`
         option still deletes them later. If the call is interrupted, repeat it.
 
+        `handler` is the handler's name. `actor` is your name and `reason` your explanation; both are logged.
+
         Raises:
             ValueError: The handler is unknown, or a running worker still has it.
         """
@@ -462,8 +479,12 @@ class Admin:
         operators' earlier reasons, all in one commit. IDs, keys and statuses remain, so nothing runs again. If other
         handlers got a job for the same submission, those jobs are erased too.
 
-        The old bytes stay on disk until you call `Journal.vacuum`. The call scans all effects, so it is slow on a large
+        The old bytes stay on disk until you call `Journal.vacuum`. Erasing scans all effects, so it is slow on a large
         journal.
+
+        `handler` is the handler's name, and `id` is the job's ID. `actor` is your name and `reason` your explanation;
+        both are stored. To act only if the job is unchanged since you read it, pass its `JobInfo.position` as
+        `expected_position`.
 
         Raises:
             JobConflictError: An unfinished job needs the data, or a `Reducer` computes a state from the submitted
@@ -481,7 +502,8 @@ class Admin:
         default. Each value is treated as in `erase`: its content goes, and its ID remains so that nothing runs again.
         Values from before a `Journal.reset` are included.
 
-        Return the number of records changed. If the call is interrupted, repeat it.
+        Return the number of records changed. If the call is interrupted, repeat it. `actor` is your name and `reason`
+        your explanation; both are logged, and stored with each erased job.
 
         If a `Reducer` computes a state from the stream, the saved state is deleted too. `Journal.load` and
         `Journal.append` then raise `CorruptRecordError` until you call `Journal.reset`.
@@ -493,6 +515,8 @@ class Admin:
 
         Use it for an effect that was called outside a job; `erase` covers a whole job. The key remains, so the effect
         does not run again. Return the number of records changed.
+
+        `actor` is your name and `reason` your explanation; both are only logged.
         """
         return self._act("erase", erasure.erase_effect(self._ctx, key), actor, reason, key=key)
 

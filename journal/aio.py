@@ -169,6 +169,10 @@ class AsyncJournal(JournalBase):
         has the operation with its number and time. It is safe to repeat the call, because an `op_id` is stored only
         once.
 
+        `actor` names the user who appends. To detect another writer, pass the result of `await j.sequence(stream)` as
+        `expected`: the call then raises if the stream has grown since. `replica` reserves a device name for `actor`, so
+        that no other user can append under that name in this stream.
+
         This is the async form of `Journal.append`, which has the details. If the call is cancelled while it waits for
         its turn to write, nothing is written.
         """
@@ -190,6 +194,10 @@ class AsyncJournal(JournalBase):
 
         Pass pairs of an ID and an operation, as in `await j.append_all("orders", [("o-1", first), ("o-2", second)])`.
         The returned list has one result for each pair, in the same order.
+
+        Each result is a `Committed`, or an `AlreadyCommitted` if the operation was stored earlier and `compact` has
+        deleted it. `actor` names the user who appends. `expected` rejects the call unless it equals `await
+        j.sequence(stream)`, which detects another writer. `replica` reserves a device name for `actor`.
 
         This is the async form of `Journal.append_all`, which has the details.
         """
@@ -422,6 +430,12 @@ class AsyncJournal(JournalBase):
         provider what happened. The result is `Accepted` if the effect happened, with its return value in the `proof`
         field. It is `Uncertain` if the journal cannot find out.
 
+        `request` describes the call, so that reusing the key for a different call is rejected. `returns` is the type of
+        the effect's result, and `reconcile_timeout` is how long `reconcile` may take. `grace` is how long a request can
+        still take to reach the provider after `run` has raised or crashed. If `reconcile` finds nothing during that
+        time, the call raises `EffectUnresolvedError` and does not run the effect again. `run_timeout` is your promise
+        that `run` sends no request later than that after its start.
+
         This is the async form of `Journal.effect`, which has the details. If the calling task is cancelled, `run` or
         `reconcile` still runs to its end.
         """
@@ -490,6 +504,10 @@ class AsyncJournal(JournalBase):
         Use it if the provider ignores duplicates that have the same idempotency key. For any other action, use
         `effect`. Once `run` has succeeded, later calls with the same `key` return the recorded result and run nothing.
 
+        `retry_failed` decides whether a failed effect runs again. `request` describes the call, so that reusing the key
+        for a different call is rejected. `returns` is the type of the result. `idempotency_window` is how long the
+        provider remembers an idempotency key. After that time, an effect that may have happened becomes uncertain.
+
         This is the async form of `Journal.run_effect`, which has the details. If the calling task is cancelled, `run`
         still runs to its end.
         """
@@ -511,6 +529,8 @@ class AsyncJournal(JournalBase):
 
         Use it for a value that must stay the same after a restart, such as a random ID. After a crash `body` may run
         again, so it must not change other systems.
+
+        The result must be plain JSON, or have the type that you pass as `returns`.
 
         This is the async form of `Journal.step`, which has the details. If the calling task is cancelled, `body` still
         runs to its end.
@@ -588,6 +608,8 @@ class AsyncJournal(JournalBase):
         find out. First read the effect with `record(key)`, and pass that record's `position` as `expected_position`.
         The call is then rejected if the effect has changed since.
 
+        `reason` is your explanation, which is stored in the effect's history.
+
         This is the async form of `Journal.resolve`, which has the details.
         """
         await self._run(resolution.resolve(self._ctx, key, outcome, expected_position, reason))
@@ -609,6 +631,8 @@ class AsyncJournal(JournalBase):
 
         It deletes those that finished before `settled_before`, in nanoseconds since the Unix epoch. They cannot run
         again, because their keys are remembered.
+
+        `keep` receives each `EffectRecord` that would be deleted, and returns true to keep it.
 
         This is the async form of `Journal.prune_effects`, which has the details.
         """
@@ -662,6 +686,9 @@ class AsyncJournal(JournalBase):
 
         Pass the result of `recover`, or the `position` of the last event that you handled from `read`. Get it back with
         `cursor(name)`.
+
+        A saved cursor also protects unread events: `compact` refuses to delete those after it. That applies to all
+        streams, or only to `stream` if you pass it.
 
         This is the async form of `Journal.save_cursor`, which has the details.
         """
@@ -723,6 +750,8 @@ class AsyncJournal(JournalBase):
         `compact` deletes a stream's oldest events, and a read that would include them raises an error. To read all that
         are left, pass the result to `read` as `after`.
 
+        Without `stream`, the result is the latest such point of all streams.
+
         This is the async form of `Journal.floor`, which has the details.
         """
         return await self._read(log_reading.floor, stream)
@@ -761,6 +790,9 @@ class AsyncJournal(JournalBase):
 
     def verify(self, *, deep: bool = False) -> AsyncIterator[values.Finding]:
         """Check the journal for corruption, and yield a `Finding` for each problem. A healthy journal yields nothing.
+
+        With `deep`, the states that the journal has saved for its `Reducer` are also checked, by computing them again
+        from the stored events.
 
         This is the async form of `Journal.verify`, which has the details.
         """

@@ -40,7 +40,9 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
     then run again, so raise it only if you are sure. After a timeout you cannot be sure, because the request may have
     arrived.
 
-    If the exception comes out of another effect or step that your function calls, it does not count for your function.
+    If your effect calls another effect or step that raises this exception, your own effect may still have happened, and
+    the journal treats it that way.
+
     An operator can also pass an instance to `resolve`, to record that an uncertain effect did not happen.
     """
 
@@ -98,7 +100,8 @@ class _OperationError(JournalError):
 class IdentityConflictError(_OperationError):
     """Raised when `submit` or `append` is called with an ID that was already used for a different value or actor.
 
-    Repeating a call is safe only with the same value. Use a new ID for a new job or event.
+    Repeating a call is safe only with the same value and the same actor (the user or service that makes the call). Use
+    a new ID for a new job or event.
 
     Attributes:
         stream: The name under which the value was to be stored. For a job, that is the handler's name by default.
@@ -140,8 +143,9 @@ class SequenceConflictError(JournalError):
 class InvalidOperationError(_OperationError):
     """Raised when a value that you submit or append is invalid, or when a stored one can no longer be read.
 
-    Usually the value does not fit its declared type. It is also raised if the `validate` function or the `Reducer` that
-    you passed to `journal.open` raised an exception for the value.
+    Usually the value does not fit its declared type. This error is also raised if code that you passed to
+    `journal.open` raised an exception for the value: the `validate` function, or the `Reducer`, which computes a state
+    from stored events.
 
     Attributes:
         position: The number of the value's record if it is already stored. Otherwise it is `None`, and nothing was
@@ -241,7 +245,8 @@ class CompactedCursorError(JournalError):
 class InvalidCompactionError(JournalError):
     """Raised when `Journal.compact`, `Journal.reset` or `Admin.erase` would delete an event that is still needed.
 
-    `compact` also raises it for an unknown stream or an invalid `through`.
+    `compact` also raises it if the stream is unknown, or if `through` (the position of the last event to delete) is
+    negative or beyond the last record.
 
     Attributes:
         reason: What prevents the deletion, and how to proceed.
@@ -356,8 +361,8 @@ class EffectFailedError(_EffectError):
     only as text, so that every replay sees the same error. If you need more, catch it inside the effect and return a
     value.
 
-    Outside a job, the effect did not happen, or it raised a `permanent` exception. It can also mean that an idempotent
-    effect failed earlier and was not retried.
+    Outside a job, this error means that the effect did not happen, or raised a `permanent` exception. It can also mean
+    that an idempotent effect failed earlier and was not retried.
 
     Attributes:
         reason: The exception that the function raised, as `Type: text`.
@@ -591,7 +596,13 @@ class CorruptRecordError(JournalError):
     as one that did not run, so it is not repeated.
 
     It is also raised if `Journal.load` or `Journal.append` needs old events to compute a state, but they were deleted.
-    The attribute `advice` then gives the next step.
+
+    Attributes:
+        position: The number of the damaged record, or `None` if it is unknown.
+        reason: What is wrong.
+        key: The key of the affected effect, or `None`.
+        stream: The affected stream (named list of events), or `None`.
+        advice: The next step if old events were deleted, and otherwise `None`.
     """
 
     def __init__(

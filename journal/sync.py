@@ -84,8 +84,9 @@ def open(  # noqa: A001 - used as journal.open
         authorize: Decides whether a user may append an operation. It is called as `authorize(actor, operation, state)`,
             with the `actor` that was passed to `append`. It returns `True` to allow the operation, and `False` or a
             string with the reason to reject it.
-        upcast: Keeps old operations readable after you remove their type from `operation`. It maps the tag under which
-            that type was stored to a function that converts the stored JSON to a newer form.
+        upcast: Keeps old operations readable after you remove their type from `operation`. Each key is the msgspec
+            `tag` (the type name stored in the JSON) of a removed type. Its value is a function that takes the stored
+            JSON and returns the JSON of a newer type.
         readonly: Reject all writes.
         create: Create the journal if it does not exist.
         map_size: The address space that a local journal reserves for its data file at first, in bytes. It grows
@@ -94,23 +95,29 @@ def open(  # noqa: A001 - used as journal.open
         wait_timeout: How long a call waits for another process or for the server. With 0, it does not wait.
         clock: Returns the time in nanoseconds since the Unix epoch. On PostgreSQL, the default is the server's clock.
         logger: A structlog or standard logger. The default is the standard logger `journal`.
-        grace: How long a request can take to reach the provider after its sender has crashed or timed out. This is the
+        grace: How long an effect's request can still take to reach the provider after the effect has raised or its
+            process has died. A lookup could miss such a late request. So if `reconcile` finds nothing during this time,
+            the effect is neither run again nor recorded as uncertain, and a later call looks it up again. This is the
             default for `Journal.effect` and `Intent`.
-        run_timeout: Your promise that an effect sends its request within this time of starting, or never. This is the
-            default for `Journal.effect` and `Intent`.
-        inline_reconcile: Call `reconcile` lookups in the same thread or task as the effect itself. A slow lookup is
-            then waited for even after its `reconcile_timeout`.
+        run_timeout: Your promise that an effect sends no request later than this after its start. It lets the journal
+            retry the effect of a host that has stopped responding. The journal does not interrupt the effect. This is
+            the default for `Journal.effect` and `Intent`.
+        inline_reconcile: Call `reconcile` lookups in the same thread or task as the effect itself, for example so that
+            they can use its thread-local connection. A slow lookup is then waited for even after its
+            `reconcile_timeout`.
         enc_hook: Converts a value of an unsupported type to a supported one, as in msgspec.
         dec_hook: Reverses `enc_hook`. It is called with the unsupported type and the stored value.
         redact: Removes secrets from an exception's text before it is stored or logged.
         schema: The PostgreSQL schema, which must hold nothing else. The default is the URL's `schema` parameter, or
             "journal".
-        failover: What to do if a PostgreSQL standby takes over, since it may lack recent commits. With "detect", no new
-            effect runs until you call `confirm_restored`. Use "lossless" if only synchronous standbys are promoted, or
-            "unchecked" if the server does not reveal its timeline. The default is the URL's `failover` parameter, or
-            "detect".
-        connect: Returns a new `psycopg.Connection`, for example with a fresh token. Set its `connect_timeout`. The URL
-            then only provides `schema`, `failover` and the name in messages.
+        failover: What to do if a PostgreSQL standby takes over. It may lack the records of recent effects, which could
+            then run twice. With "detect", no new effect runs until you call `Journal.confirm_restored`. Use "lossless"
+            to continue without that call if only synchronous standbys are promoted. Use "unchecked" if a hosted server
+            hides its timeline ID, from which the journal detects a takeover. The default is the URL's `failover`
+            parameter, or "detect".
+        connect: A function that returns a new `psycopg.Connection`, for example with a fresh token. Set the
+            connection's `connect_timeout`. The URL in `path` then only provides `schema`, `failover` and the journal's
+            name in error messages.
 
     Raises:
         FileNotFoundError: The parent directory does not exist, or there is no journal and `create` is false.
@@ -183,17 +190,20 @@ class Journal(JournalBase):
                 `journal.open` as `operation`.
             op_id: An ID of your choice that is unique in the stream, 1 to 4,096 bytes of UTF-8.
             actor: The user or service that appends it, at most 4,096 bytes of UTF-8.
-            expected: Append only if the stream's last operation has this number, from `sequence`. Use it to detect
-                another writer. Pass 0 to require an empty stream.
-            replica: The name of the device or other client that created the operation, 1 to 255 bytes of UTF-8. Once an
-                actor has used the name in this stream, no other actor can, even after `compact` or `reset`.
+            expected: The number of operations that you expect to have been appended to the stream, or 0 for a new
+                stream. Get it from `j.sequence(stream)`. If another writer has appended since, the call raises and
+                stores nothing. By default, there is no such check.
+            replica: The name of the device that created the operation, such as "phone-7", 1 to 255 bytes of UTF-8. Pass
+                it if clients build each `op_id` from their device name, so that one user cannot take the IDs of another
+                user's device. The first `actor` to pass the name owns it in this stream forever, and an append with
+                that name by another actor is rejected. The journal does not compare the name with `op_id`.
 
         Raises:
             InvalidOperationError: The operation cannot be stored, or the journal's `validate` or `Reducer` raised.
             OperationRefusedError: The journal's `authorize` rejected the operation, or another actor has used
                 `replica`.
             IdentityConflictError: The `op_id` was already used with a different operation or actor.
-            SequenceConflictError: The number of the stream's last operation is not `expected`.
+            SequenceConflictError: `expected` differs from `j.sequence(stream)`.
         """
         (result,) = self._run(
             append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
@@ -214,8 +224,10 @@ class Journal(JournalBase):
         Pass pairs of an ID and an operation, as in `j.append_all("orders", [("o-1", first), ("o-2", second)])`. The
         returned list has one result for each pair, in the same order.
 
-        As with `append`, repeating the call is safe. The other arguments, the results and the errors are those of
-        `append`.
+        Repeating the call is safe, because each ID is stored only once in the stream. Each result is a `Committed`, or
+        an `AlreadyCommitted` if the operation was stored earlier and `compact` has deleted it. `actor` names the user
+        who appends. `expected` rejects the call unless it equals `j.sequence(stream)`, which detects another writer.
+        `replica` reserves a device name for `actor`. `append` has the details and the errors.
         """
         return self._run(
             append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
@@ -459,17 +471,21 @@ class Journal(JournalBase):
                 different `request` is rejected.
             returns: The type of the effect's result. By default, the result must be plain JSON.
             reconcile_timeout: How long `reconcile` may take. A later answer is ignored.
-            grace: How long a request can take to reach the provider after its attempt has ended. A `reconcile` that
-                finds nothing is trusted only after this time. Until then, the call raises `EffectUnresolvedError`.
-            run_timeout: Your promise that `run` sends its request within this time of the attempt's start, or never.
-                The journal does not interrupt `run`.
+            grace: How long a request can still take to reach the provider after `run` has raised or its process has
+                died. A lookup could miss such a late request. So if `reconcile` finds nothing during this time, the
+                effect is neither run again nor recorded as uncertain. The call raises `EffectUnresolvedError` instead.
+                Call again at that error's `retry_at`. The default is the value passed to `journal.open`.
+            run_timeout: Your promise that `run` sends no request later than this after its start. It lets the journal
+                retry the effect of a host that has stopped responding, and `grace` after a crash starts no later than
+                this deadline. The journal does not interrupt `run`, so check `current_attempt().remaining` before you
+                send. The default is the value passed to `journal.open`.
 
         Raises:
             EffectUnresolvedError: It is not known yet whether the effect happened, for example because `run` raised.
                 The error's `reason` gives the cause.
             EffectFailedError: `run` raised `NotPerformed`. The next call runs it again.
-            EffectInFlightError: Another process was still running the effect after `wait_timeout`, or the effect called
-                itself.
+            EffectInFlightError: Another process was still running the effect after the `wait_timeout` of
+                `journal.open`, or the effect called itself.
             EffectConflictError: The key was first used with a different `request`, or with `run_effect`.
             EffectPrunedError: The effect has already happened, but its stored result has been deleted.
             CorruptRecordError: The effect's record is corrupt.
@@ -541,9 +557,9 @@ class Journal(JournalBase):
             request: A value that describes the call, such as its arguments. A later call with the same key and a
                 different `request` is rejected.
             returns: The type of the result. By default, the result must be plain JSON.
-            idempotency_window: How long the provider remembers an idempotency key, in seconds or as a `timedelta`. This
-                long after the first attempt, an effect that may have happened becomes uncertain instead of running
-                again.
+            idempotency_window: How long the provider remembers an idempotency key, in seconds or as a `timedelta`. The
+                time counts from the first attempt. Once it has passed, an effect that may have happened becomes
+                uncertain instead of running again. By default, there is no limit.
 
         Raises:
             EffectFailedError: The effect failed before, and `retry_failed` is false.
@@ -727,15 +743,19 @@ class Journal(JournalBase):
 
         Args:
             from_cursor: The result of the previous call, or 0 to start at the beginning.
-            intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It is
-                called up to 256 operations ahead, so it must depend only on the operation. To use the result of an
-                earlier effect, write it as a generator, which costs one more commit per effect.
+            intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It may be
+                called before the effects of up to 256 earlier operations have run, so it must depend only on the
+                operation. If an `Intent` needs the result of an earlier effect, write `intents` as a generator, which
+                costs one more commit per effect.
             stream: Handle only the operations that were appended under this name.
             on_unresolved: What to do with each effect that is new, interrupted or failed. "retry" runs it or looks it
-                up. "skip" stops the call. "pass" continues with the next operation, and leaves this effect and its
-                operation's later effects undone. A function of `(intent, record)` can choose for each effect.
-            on_uncertain: What to do with an uncertain effect: "stop", or "accept" to continue. A function of
-                `(intent, record)` can choose for each effect.
+                up. "skip" ends the `recover` call at this effect, without running it. "pass" continues with the next
+                operation, and leaves this effect and its operation's later effects undone. To choose for each effect,
+                pass a function that returns one of these strings. It receives the `Intent` and the `EffectRecord`,
+                which is `None` for a new effect.
+            on_uncertain: What to do with an uncertain effect. "stop" ends the `recover` call. "accept" continues, and
+                the effect stays uncertain. To choose for each effect, pass a function that receives the `Intent` and
+                the `EffectRecord`, and returns one of these strings.
             on_orphaned: What to do with an unfinished effect that `intents` no longer returns, for example because its
                 key was renamed: "stop" or "ignore".
             concurrency: The number of operations that may run at once, each in a thread. The effects of one operation
@@ -825,10 +845,10 @@ class Journal(JournalBase):
             stream: The stream's name.
             through: The `position` of the last operation to delete. If that is already deleted, nothing happens.
             past_cursors: Names from `save_cursor`. Delete operations even if these readers have not reached them.
-            past_effects: Keys of effects. Delete operations even if they caused these effects, and the effects are
-                unfinished, uncertain or were left undone by `recover(on_unresolved="pass")`.
-            past_state: Delete operations even if another `Reducer` needs them to compute the stream's state. This does
-                not apply to the reducer with which this `Journal` was opened.
+            past_effects: Keys of effects that should not prevent the deletion. Normally, an operation is kept while one
+                of its effects is unfinished, is uncertain, or was left undone by `recover(on_unresolved="pass")`.
+            past_state: Delete operations even if code that opens the journal with a different `Reducer` needs them to
+                compute the stream's state. This does not apply to the reducer with which this `Journal` was opened.
 
         Raises:
             InvalidCompactionError: The stream is unknown, `through` is negative or beyond the last record, or a saved

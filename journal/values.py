@@ -114,8 +114,16 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
 class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
     """The result of `Journal.append` if the event was already stored earlier, and has since been deleted to save space.
 
-    Nothing was written, and you can treat the call as a success. The fields describe the original event, as in
-    `Committed`. Its content and time are missing, because `Journal.compact` or the app's `retention` deleted them.
+    Nothing was written, and you can treat the call as a success. The fields describe the original event. Its content
+    and time are missing, because `Journal.compact` or the app's `retention` deleted them.
+
+    Attributes:
+        stream: The name of the list of events to which it was appended.
+        sequence: Its number in that stream, counting from 1.
+        position: Its number among all records of the journal.
+        op_id: The ID with which it was appended.
+        actor: The user or service that appended it, or an empty string.
+        epoch: 1, plus the number of times that `Journal.reset` had emptied the stream before.
     """
 
     stream: str
@@ -134,7 +142,8 @@ class AlreadyCommitted(msgspec.Struct, _Response, frozen=True, repr_omit_default
         """Return a key that identifies an effect of this operation, such as `result.effect_key("receipt")`.
 
         It is the same key that `Committed.effect_key` returned when the operation was first stored, so the effect is
-        not repeated. `subject` tells several effects of one action apart.
+        not repeated. `action` names what the effect does. If one action happens several times, add values that tell
+        them apart, as in `result.effect_key("mail", address)`.
         """
         return Committed.effect_key(self, action, *subject)  # type: ignore[arg-type]  # has the fields that it reads
 
@@ -242,7 +251,12 @@ class EffectRecord(msgspec.Struct, _Response, frozen=True):
     Attributes:
         key: The effect's key.
         guarantee: `at_most_once`, or `idempotent` if the effect is safe to repeat.
-        phase: `intent` (started, with no outcome yet), `accepted` (it happened), `uncertain` or `failed`.
+        phase: How far the effect has got:
+
+            - `intent`: an attempt has started, and has no outcome yet.
+            - `accepted`: the effect happened.
+            - `uncertain`: the effect may or may not have happened.
+            - `failed`: the last attempt failed.
         attempts: How often the effect was started.
         first_at: When the first attempt started.
         last_at: When this record last changed.
@@ -345,13 +359,33 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
             `cancelled`.
         reason: Why the job has this status, or `None`. It is `erased` after `Admin.erase`.
 
-            - Parked: `uncertain` (an effect may have happened), `retries-exhausted`, `failed`, `conflict` (as when a
-              key is reused with other arguments), `invalid-operation` (the submitted value does not fit),
-              `code-changed`, or `diverged` (a replay took another path).
-            - Waiting: `sleep`, `event` (a message), `job` (another job), `delay`, `limit`, `paused`, `retry`, `grace`
-              (a request may still reach the provider), `in-flight` (the effect is running elsewhere), `restored` (a
-              restore is not confirmed yet) or `storage-error`.
-            - Pending: `limit` if the handler's `Limit.by` limit is full for this job.
+            A parked job has one of these reasons:
+
+            - `uncertain`: an effect may or may not have happened.
+            - `retries-exhausted`: an effect, lookup, step or handler used all its attempts.
+            - `failed`: the handler did not catch an error such as `EffectFailedError`, or misused the library.
+            - `conflict`: a key was reused with other arguments, or the job waits for itself.
+            - `invalid-operation`: the submitted value does not fit its type, or a function such as `labels` raised.
+            - `code-changed`: an effect or step is no longer declared as before, or a stored result does not fit.
+            - `diverged`: a replay took another path.
+
+            A waiting job's reason names what it waits for:
+
+            - `sleep`: the end of an `app.sleep`.
+            - `event`: a message from `Job.deliver`.
+            - `job`: another job.
+            - `delay`: the end of the `delay` with which it was submitted.
+            - `limit`: room under a limit from `App.limit`, or the end of a `RetryAfter` delay.
+            - `paused`: an operator, to resume a paused effect.
+            - `retry`: the next attempt after a failure.
+            - `grace`: the end of the time in which an earlier request may still reach the provider.
+            - `in-flight`: an effect that is running elsewhere.
+            - `restored`: an operator, to confirm a restore of the journal.
+            - `storage-error`: another try, after the journal's storage failed.
+
+            For the other statuses:
+
+            - Pending: `limit` if the handler's limit is full for this job's group (see `Limit.by`).
             - Running: `abandoned` if its process has died or is silent. Only `Admin.job` and `Admin.jobs` check that.
             - Cancelled: the text that was passed to `cancel`.
         error: The exception that stopped the handler's last run, as `Type: text`.
@@ -362,6 +396,8 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
         failures: How many of the attempts that the handler's `retry` allows have failed.
         stream: The name under which the submitted value is stored. By default, it is the handler's name.
         epoch: 1, unless `Journal.reset` has emptied that stream before.
+        submitted_at: When the job was submitted.
+        updated_at: When its state last changed.
         operation_position: The number of the journal record that holds the submitted value.
         position: A version number that grows with each change of the job, from 0. Pass it to an `Admin` method as
             `expected_position` to act only if the job is unchanged.
@@ -427,17 +463,31 @@ class Restored(msgspec.Struct, _Response, frozen=True):
 class Finding(msgspec.Struct, _Response, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """One problem that a check has found.
 
-    Three checks yield it. `verify` finds corrupt data, and `App.check` finds jobs that could not continue with new
-    code. `App.audit` finds effects on which the journal and the provider disagree. A field that does not apply is
+    `Journal.verify` reports corrupt data, and `App.check` reports handlers and jobs that could not continue with new
+    code. `App.audit` reports effects on which the journal and the provider disagree. A field that does not apply is
     `None` or empty.
 
     Attributes:
         problem: A description for people to read.
         table: The part of the journal that has the problem, such as `log`, `jobs`, `handlers` or `effects`.
         position: The number of the affected record, if there is a single one.
-        kind: The type of problem. For a job, it is the reason with which the job would be parked, `raised` if its
-            handler would raise, or `stranded` if the code has removed its wait or changed the sources. For an effect, it is
-            `missing`, `duplicated`, `unknown` or `found`, which `App.audit` explains.
+        kind: The type of problem, or `None` for corrupt data. From `App.check`, it is one of these:
+
+            - `missing`: the journal has a handler that the code no longer declares.
+            - `invalid`: a handler has changed its stream (the name under which its submitted values are stored). Or
+              the handler is new, its stream already has values, and it has no `start` option.
+            - `raised`: the job's handler would raise an exception.
+            - `stranded`: the job is waiting, but the new code skips that wait, or waits there for other messages or
+              jobs.
+            - Any other value, such as `diverged` (a replay takes another path): the job would be parked with this
+              `JobInfo.reason`.
+
+            From `App.audit`, it is one of these:
+
+            - `missing`: the effect is recorded as having happened, but the provider has no record of it.
+            - `duplicated`: the provider has several records of the effect.
+            - `unknown`: the provider has a record that matches no effect in the journal.
+            - `found`: the effect is uncertain, failed or interrupted, but the provider has a record of it.
         handler: The name of the affected handler.
         id: The ID of the affected job.
         key: The key of the affected effect, if the journal knows it.
@@ -502,7 +552,7 @@ class Stats(msgspec.Struct, _Response, frozen=True):
         entries: The writes in those commits. Concurrent writes can share a commit.
         pruned: The effects whose records were deleted to save space, but whose keys are remembered.
         outbox_waiting: The events from `Journal.enqueue` or `connection=` that wait to be moved into the journal.
-        outbox_refused: The events from those sources that the journal rejected.
+        outbox_refused: The events from `Journal.enqueue` or `connection=` that the journal rejected.
     """
 
     journal_id: str

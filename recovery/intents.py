@@ -28,11 +28,17 @@ class Intent(msgspec.Struct, frozen=True):
         request: A value that describes the call. Reusing the key with a different `request` is an error.
         returns: The type of the result. By default, the result must be plain JSON.
         reconcile_timeout: How long `reconcile` may take.
-        grace: How long a request can take to reach the provider after its attempt has ended. A `reconcile` that finds
-            nothing is trusted only after this time.
-        run_timeout: Your promise that `run` sends its request within this time of starting, or never.
-        idempotency_window: How long the provider ignores duplicates of the request. During this time, an interrupted
-            effect simply runs again. Afterwards, it is looked up with `reconcile`.
+        grace: How long a request can still take to reach the provider after `run` has raised or its process has died. A
+            lookup could miss such a late request. So if `reconcile` finds nothing during this time, the effect is
+            neither run again nor recorded as uncertain. `recover` stops with the reason "unresolved" instead, and a
+            later call looks the effect up again. The default is the value passed to `journal.open`.
+        run_timeout: Your promise that `run` sends no request later than this after its start. It lets the journal retry
+            the effect of a host that has stopped responding, and `grace` after a crash starts no later than this
+            deadline. The journal does not interrupt `run`, so check `current_attempt().remaining` before you send. The
+            default is the value passed to `journal.open`.
+        idempotency_window: How long the provider ignores duplicates of the request, counted from the first attempt.
+            During this time, an interrupted effect simply runs again. Afterwards, it is looked up with `reconcile`, or
+            becomes uncertain if there is no `reconcile`.
     """
 
     key: Key

@@ -32,7 +32,8 @@ def restore(
             an earlier release wrote the directory, the new journal is upgraded to the current format.
         path: A missing or empty directory whose parent exists, or the URL of a missing or empty PostgreSQL journal. For
             a URL, connect as the role that owns the schema, and leave space for a copy in the temporary directory.
-        clock: Returns the time in nanoseconds since the Unix epoch.
+        clock: A function that returns the time in nanoseconds since the Unix epoch. It sets the time at which the copy
+            is recorded as made.
 
     Raises:
         FileNotFoundError: `backup` holds no journal, or the parent of `path` does not exist.

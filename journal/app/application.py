@@ -243,9 +243,9 @@ class App:
                 and steps. If you rename the function, pass the old name, or its earlier calls are not recognized.
             key: A function that decides which calls are the same effect, such as `lambda order: order.id`. It takes any
                 of the effect's arguments by name, and returns a string, an integer, a `UUID` or a tuple of them.
-                Without it, each job can call the effect once. The full key that `journal` commands show is
-                `(name, *parts)`, or `(handler, 1, job_id, name)` without `key`. The 1 increases if you use
-                `Journal.reset`.
+                Without it, each job can call the effect once. `journal` commands show the full key as `(name, *parts)`,
+                where `parts` is what this function returned. Without `key`, they show `(handler, 1, job_id, name)`. The
+                1 increases if `Journal.reset` restarts the handler's stream.
             scope: With "journal", the effect runs once per key across all jobs. With "job", it runs once per key in
                 each job, which suits a call in a loop. "job" requires `key`, and the full key is then
                 `(handler, 1, job_id, name, *parts)`.
@@ -262,9 +262,10 @@ class App:
                 the job, and "raise" raises `EffectFailedError`, so that the handler can do something else.
             grace: How long a request can take to reach the provider after a crash or timeout. A lookup that finds
                 nothing is trusted only after this time. The default is the app's `grace`.
-            run_timeout: Your promise that the function sends its request within this time, or never. In a job, an
-                idempotent `async def` is cancelled and retried after this time. Any other effect is never interrupted.
-                The default is the app's `run_timeout`.
+            run_timeout: Your promise that the function sends its request within this time, or never. With it, a worker
+                can trust a lookup that finds nothing even if the sender's host has vanished. In a job, an idempotent
+                `async def` is cancelled and retried after this time. Any other effect is never interrupted. The default
+                is the app's `run_timeout`.
             limit: A limit from `App.limit` or `Limit.by`, or a list of them. A call starts only when all of them have
                 room.
             exclude: The names of arguments that must not be stored, such as clients and secrets. All other arguments
@@ -335,8 +336,23 @@ class App:
         crash can repeat a step, so it must not change other systems; use `effect` for that. In a job, a step that
         raises is retried, unless the exception's type is listed in `permanent`.
 
-        Without `key`, each job can call the step once. The options are those of `effect`, except that `run_timeout`
-        does not default to the app's.
+        Args:
+            function: The function, if the decorator is used without options.
+            name: The name under which calls are stored; the function's name by default. It must be unique among effects
+                and steps.
+            key: A function that decides which calls share a result, such as `lambda order: order.id`. It takes any of
+                the step's arguments by name. Without it, each job can call the step once.
+            scope: With "journal", all jobs share one result per key. With "job", each job has its own result per key.
+                "job" requires `key`.
+            retry: How often and how soon the step is retried in a job.
+            permanent: Exception types that are final, so that the step is not retried.
+            on_exhausted: What to do if all attempts have failed. "park" parks the job, and "raise" raises an error that
+                the handler can catch.
+            run_timeout: In a job, an `async def` step is cancelled and retried after this time, in seconds or as a
+                `timedelta`. A plain function is never interrupted. The app's `run_timeout` does not apply.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. A call starts only when all of them have
+                room.
+            exclude: The names of arguments that must not be stored, such as clients and secrets.
         """
         options = {
             "retry": check_retry(retry),
@@ -418,7 +434,8 @@ class App:
                 The default is 0.
             labels: A function of the submitted value that returns a dict of up to eight strings, such as
                 `{"customer": "ann"}`. You can search for them with `App.jobs`.
-            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function, including a
+                replay, counts as one call against the limit.
             retry: How often and how soon the job is retried if the function's own code raises.
             on_diverged: What to do if a replay takes another path, and so skips an effect that the job called before.
                 "park" parks the job before it starts a new effect. "continue" only logs `effect_not_replayed`.
@@ -471,8 +488,9 @@ class App:
         Each scheduled time gets one job, however many workers there are. The function receives that time as a
         `datetime` in `timezone`. The job's ID is the time in UTC, such as `2027-01-01T05:00:00Z`.
 
-        A new schedule starts when its code first opens the journal for writing. A change of `when` or `timezone` applies
-        once a worker has the new code and none has the old. If only the time of day moves, each day still gets one job.
+        A new schedule starts when an app that declares it first opens the journal for writing, for example to run a
+        worker. A change of `when` or `timezone` applies once a worker has the new code and none has the old. If only
+        the time of day moves, each day still gets one job.
 
         If daylight saving time repeats a fixed local time, the job runs only the first time. If it skips that time, the
         job runs right after the gap. These are the rules of Debian's cron.
@@ -485,8 +503,10 @@ class App:
             timezone: The time zone of the cron expression, such as "Europe/Berlin".
             missed: What to do with times that passed while no worker ran, the handler was paused, or `overlap` held
                 them back. "latest" runs only the last one, and "all" runs each.
-            overlap: Whether a new job may start while an earlier one is unfinished. A parked job never holds it back.
-            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function counts.
+            overlap: Whether a new job may start while an earlier one is unfinished. A parked job never delays a new
+                one.
+            limit: A limit from `App.limit` or `Limit.by`, or a list of them. Each run of the function, including a
+                replay, counts as one call against the limit.
             retry: How often and how soon a job is retried if the function's own code raises.
 
         Raises:
@@ -533,11 +553,11 @@ class App:
     def around_lookup(self, hook: LookupHook) -> LookupHook:
         """Register a context manager that wraps the `reconcile` lookups that a worker makes outside any job.
 
-        Use it for the same setup and cleanup as `around_job`, such as closing database connections. A worker makes such
-        a lookup if an effect was interrupted and no job will call it again, for example because the job was cancelled.
-        The hook also wraps an effect that a worker sends again at an operator's request.
+        Use it for setup and cleanup, such as closing database connections. A worker makes a lookup outside a job if an
+        effect was interrupted and no job will call it again, for example because the job was cancelled. The hook also
+        wraps an effect that a worker sends again at an operator's request.
 
-        `hook` takes no arguments and returns the context manager. That is entered in the lookup's thread or task, and
+        `hook` takes no arguments and returns the context manager, which is entered in the lookup's thread or task, and
         does not see the lookup's exceptions.
         """
         check_function(hook, "hook", ())
@@ -584,7 +604,11 @@ class App:
         """Pause the current job for a while, from an `async def` handler. The pause survives restarts.
 
         Write `await app.sleep_async("before-reminder", timedelta(days=3))`. The handler's other tasks continue
-        meanwhile. This is the async form of `sleep`, which has the details.
+        meanwhile. This is the async form of `sleep`.
+
+        Args:
+            name: Identifies this sleep within the job, so that a replay keeps the original wake-up time.
+            duration: Seconds, a `timedelta`, or a `datetime` with a time zone at which to continue.
         """
         return self._wait_async("sleep_async", waits.sleep, name, duration)
 
@@ -612,8 +636,15 @@ class App:
     ) -> Coroutine[Any, Any, Any]:
         """Pause the current job until `Job.deliver` sends it a value under `name`, and return that value.
 
-        Await it in an `async def` handler. If `timeout` passes first, it returns `default`, or raises
-        `WaitTimeoutError` if there is none. This is the async form of `wait_for`, which has the details.
+        Await it in an `async def` handler to wait for an approval or a webhook. A value that was delivered before the
+        call counts too, and each call takes the next value of that name. This is the async form of `wait_for`.
+
+        Args:
+            name: The name that the sender passes to `Job.deliver`.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
+            returns: A type to which the value is converted. A value that does not fit is rejected, and the wait goes
+                on.
+            default: The value to return if the timeout passes. Without it, the call raises `WaitTimeoutError`.
         """
         coroutine = self._wait_async("wait_for_async", waits.wait_for, name, timeout, returns, default)
         return scope.PendingAnswer("wait_for_async", coroutine)
@@ -622,8 +653,9 @@ class App:
         """Pause the current job until one of several messages arrives or one of several jobs finishes.
 
         For example, `app.wait_any("decision", ["approve", "reject"])` returns "approve" or "reject". The result is the
-        item of `sources` that was ready first, or `None` if the timeout passed. A replay gets the same result.
-        Afterwards, read the message with `wait_for`, or the job's return value with `Job.result`.
+        item of `sources` that was ready first: the message's name or the `Job` object, not its value. It is `None` if
+        the timeout passed. A replay gets the same result. Afterwards, read the message with `wait_for`, or the job's
+        return value with `Job.result`.
 
         Args:
             name: A name of your choice that identifies this wait within the job.
@@ -640,8 +672,18 @@ class App:
     def wait_any_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, Any]:
         """Pause the current job until one of several messages arrives or one of several jobs finishes.
 
-        Await it in an `async def` handler. `sources` are message names and `Job` objects. The result is the one that
-        was ready first, or `None` if `timeout` passed. This is the async form of `wait_any`, which has the details.
+        For example, in an `async def` handler, `await app.wait_any_async("decision", ["approve", "reject"])` returns
+        "approve" or "reject". The result is the item of `sources` that was ready first: the message's name or the `Job`
+        object, not its value. It is `None` if the timeout passed. A replay gets the same result. Afterwards, read the
+        message with `wait_for_async`, or the job's return value with `Job.result_async`.
+
+        This is the async form of `wait_any`.
+
+        Args:
+            name: A name of your choice that identifies this wait within the job.
+            sources: Message names and `Job` objects. A name is ready if `Job.deliver` has sent a value that
+                `wait_for_async` has not taken yet. A job is ready once it has completed or was cancelled.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
         """
         coroutine = self._wait_async("wait_any_async", self._wait_for_any, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_any_async", coroutine)
@@ -649,11 +691,11 @@ class App:
     def wait_all(self, name: str, sources: Sources, *, timeout: Timeout = None) -> list[Any]:
         """Pause the current job until all the given jobs have finished and all the given messages have arrived.
 
-        Use it to wait for child jobs, as in `app.wait_all("resized", jobs)`. The result lists the items of `sources`
-        that are ready, in the given order. That is all of them, unless the timeout passed. Afterwards, read each job's
-        return value with `Job.result`, and each message with `wait_for`.
+        Use it to wait for child jobs, as in `app.wait_all("resized", jobs)`. The result is a list of the `Job` objects
+        and message names that are ready, in the given order. That is all of them, unless the timeout passed.
+        Afterwards, read each job's return value with `Job.result`, and each message with `wait_for`.
 
-        The job is woken only once, however many sources there are.
+        The job is woken only once, however many jobs and messages it waits for.
 
         Args:
             name: A name of your choice that identifies this wait within the job.
@@ -666,9 +708,16 @@ class App:
     def wait_all_async(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Coroutine[Any, Any, list[Any]]:
         """Pause the current job until all the given jobs have finished and all the given messages have arrived.
 
-        Await it in an `async def` handler. `sources` are `Job` objects and message names. The result lists those that
-        are ready, which is all of them unless `timeout` passed. This is the async form of `wait_all`, which has the
-        details.
+        In an `async def` handler, write `await app.wait_all_async("resized", jobs)`. The result is a list of the `Job`
+        objects and message names that are ready, in the given order. That is all of them, unless the timeout passed.
+        Afterwards, read each job's return value with `Job.result_async`, and each message with `wait_for_async`.
+
+        This is the async form of `wait_all`.
+
+        Args:
+            name: A name of your choice that identifies this wait within the job.
+            sources: `Job` objects, and names of messages from `Job.deliver`. A cancelled job counts as finished.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
         """
         coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
         return scope.PendingAnswer("wait_all_async", coroutine)
@@ -710,11 +759,12 @@ class App:
     def patched_async(self, name: str) -> Coroutine[Any, Any, bool]:
         """Let a changed handler run its new code for new jobs, and its old code for jobs that are already under way.
 
-        In an `async def` handler, write `if await app.patched_async("receipt"):` around a call that you add. The result
-        is `False` if the job had already passed this point under the old code, and otherwise `True`.
+        In an `async def` handler, write `if await app.patched_async("receipt"):` around a call that you add. `name` is
+        a name of your choice for the change. The result is `False` if the job had already passed this point under the
+        old code, and otherwise `True`.
 
-        This is the async form of `patched`. If the handler has other tasks, it first lets them replay their earlier
-        calls.
+        This is the async form of `patched`. If the handler has other tasks, this call lets those tasks replay their
+        recorded calls before it decides.
         """
         return scope.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
 
@@ -778,8 +828,13 @@ class App:
     ) -> AsyncIterator[JobInfo]:
         """Yield the state of each job that matches all the given filters, oldest first.
 
-        Write `async for job in app.jobs_async(status="parked"):`. This is the async form of `jobs`, which describes the
-        filters.
+        Write `async for job in app.jobs_async(status="parked"):`. This is the async form of `jobs`.
+
+        Args:
+            handler: A handler or its name.
+            status: "pending", "running", "waiting", "parked", "completed" or "cancelled".
+            labels: Labels that a job must all have, from the handler's `labels` option.
+            parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`.
         """
         jobs = await in_thread(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
         while page := await in_thread(lambda: list(islice(jobs, PAGE_RECORDS))):
@@ -809,8 +864,9 @@ class App:
     async def check_async(self, *, progress: Callable[[int, int], object] | None = None) -> AsyncIterator[Finding]:
         """Test whether the unfinished jobs can continue with the current code, and yield a `Finding` for each problem.
 
-        Call it with the new code before you deploy, using `async for`. No effect runs and nothing is written. This is
-        the async form of `check`, which has the details.
+        Call it with the new code before you deploy, using `async for`. No effect runs and nothing is written.
+        `progress` is called in another thread with the number of jobs checked so far and their total. This is the async
+        form of `check`, which has the details.
         """
         for finding in await in_thread(partial(self.check, progress=progress)):
             yield finding
@@ -827,8 +883,8 @@ class App:
         - `found`: The effect is uncertain, failed or interrupted, but the provider has a record of it.
 
         Effects near either end of the period are ignored, because their requests may have been on the way. The margin
-        is the app's `grace`, so let consecutive periods overlap. The same margin applies after the oldest time that the
-        app's `retention` keeps.
+        is the app's `grace`, so let consecutive periods overlap. If the app has a `retention`, the period starts no
+        earlier than `retention` minus `grace` ago, because older requests may belong to deleted effects.
 
         Nothing is written. The call reads every recorded call in the journal, and holds the providers' records in
         memory.
@@ -849,8 +905,14 @@ class App:
     ) -> AsyncIterator[Finding]:
         """Compare the journal with the providers' own records of a period, and yield a `Finding` for each difference.
 
-        Use it with `async for`. The `async def` functions that you registered with `Effect.audit` run on the current
-        event loop. This is the async form of `audit`, which has the details.
+        Use it with `async for` to detect, for example, a charge that the bank made twice. The records come from the
+        functions that you registered with `Effect.audit`. Those that are `async def` run on the current event loop.
+        This is the async form of `audit`, which lists the kinds of findings.
+
+        Args:
+            since: The start of the period: a `datetime` with a time zone, or how long ago, in seconds or as a
+                `timedelta`.
+            until: The end of the period, in the same form. The default is now.
         """
         for finding in await in_thread(partial(self._audit, since, until, running_loop())):
             yield finding
@@ -931,8 +993,12 @@ class App:
     ) -> AsyncIterator[None]:
         """Run jobs in the background as they become due, for the duration of an `async with` block.
 
-        This is the async form of `worker`, which describes the arguments. It runs `async def` handlers on the current
-        event loop.
+        This is the async form of `worker`. It runs `async def` handlers on the current event loop.
+
+        Args:
+            shutdown_timeout: How long the end of the block waits for running effects, in seconds or as a `timedelta`.
+            handlers: Run only the jobs of these handlers, given as objects or names.
+            concurrency: The number of jobs to run at once. The default is the app's `concurrency`.
         """
         worker = self._new_worker(running_loop(), shutdown_timeout, handlers, concurrency)
         try:
@@ -957,7 +1023,10 @@ class App:
         return set(names)
 
     def lifespan(self, application: object = None) -> contextlib.AbstractAsyncContextManager[None]:
-        """Run a worker for the lifetime of an ASGI application, as in `FastAPI(lifespan=app.lifespan)`."""
+        """Run a worker for the lifetime of an ASGI application, as in `FastAPI(lifespan=app.lifespan)`.
+
+        `application` is the ASGI application, which the framework passes. It is ignored.
+        """
         return self.worker_async()
 
 

@@ -105,8 +105,9 @@ class Handler(Generic[Operation, Returned, Result]):
         For example: `fulfil.submit(order, id=order.id)`. The call runs nothing; a worker or `App.recover` runs the job.
         Submitting an equal value with the same `id` again changes nothing, so it is safe to retry the call.
 
-        If you call this inside another handler, without `connection`, the new job is a *child* of that handler's job. A
-        replay of that job does not submit again. If it has another value, that job is parked as `diverged`.
+        If a handler calls this without `connection`, the calling job is the *parent* and the new job is its *child*. A
+        replay of the parent does not submit the child again. If the replay passes the same `id` with a different
+        `operation`, the parent is by default parked with the reason `diverged`.
 
         If several handlers were declared with the same `stream`, each gets its own job. If the app's `retention` has
         deleted an earlier job with this `id`, nothing runs, and the returned job's methods raise `JobNotFoundError`.
@@ -142,8 +143,11 @@ class Handler(Generic[Operation, Returned, Result]):
         """Store several jobs in one commit, and return them in the given order. Either all or none are stored.
 
         `items` are pairs of a job's ID and the handler's argument, as in
-        `fulfil.submit_all((order.id, order) for order in orders)`. Each pair is treated as in `submit`, which also
-        describes `connection` and the errors.
+        `fulfil.submit_all((order.id, order) for order in orders)`. Submitting an equal value with the same ID again
+        changes nothing. The errors are those of `submit`.
+
+        `connection` is your own connection to the journal's PostgreSQL database. If you pass it, the jobs exist only
+        once its transaction commits.
         """
         return self._submit(items, None, connection)
 
@@ -277,8 +281,8 @@ class Job(Generic[Result]):
         `timeout` is in seconds or a `timedelta`. By default, there is no time limit.
 
         You can also call this in another job's handler, for example to wait for a child job. The calling job then holds
-        no thread, and keeps waiting even if this job is parked. A handler cannot pass `timeout`; use `App.wait_any` for
-        that.
+        no thread, and keeps waiting even if the awaited job is parked. A handler cannot pass `timeout`; use
+        `App.wait_any` for that.
 
         Raises:
             JobParkedError: The job is parked, so it needs an operator.
@@ -349,8 +353,8 @@ class Job(Generic[Result]):
         - A different value was already delivered with this `name` and `id`.
         - There is no `id`, and a wait of this name has already timed out.
 
-        If another handler calls this, its replays get the same answer and deliver nothing. They must pass the same
-        `id` and value.
+        If another job calls this without `connection`, a replay of the calling job gets the recorded answer and does
+        not deliver again. The replay must pass the same `id` and value.
 
         Args:
             name: The name that the handler passes to `wait_for`.
@@ -438,7 +442,7 @@ class Job(Generic[Result]):
         With `children=True`, the jobs that this job submitted are cancelled too, and so are theirs. That works even if
         this job has finished. If the process dies before the call returns, a worker cancels the rest.
 
-        If another handler calls this, its replays get the same answer and cancel nothing.
+        If another job calls this, a replay of the calling job gets the recorded answer and does not cancel again.
         """
         return self._change("cancel", partial(_cancel, reason, children))
 

@@ -54,8 +54,8 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
 
     Raises:
         NotPerformed: No connection could be made, so nothing was sent. This is detected only with httpx's own
-            transport, or one that wraps it. Also raised, and parks the job, if the request has its own
-            `Idempotency-Key`.
+            transport, or one that wraps it. Also raised if the request already has a different `Idempotency-Key`; the
+            job is then parked.
         RetryAfter: The status is 429. The delay is that of the `Retry-After` header, or five seconds.
         Rejected: The status is any other 4xx, except 408 and 409.
         httpx.HTTPError: The outcome is unknown, as after a timeout, a broken connection or any other status.
@@ -72,8 +72,9 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
 async def send_async(client: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
     """Send an HTTP request from inside an `async def` effect, and return the response if its status is 2xx.
 
-    It adds the effect's idempotency key as the `Idempotency-Key` header. If the request fails, the exception tells the
-    journal whether it is safe to repeat. This is the async form of `send`, which lists the errors.
+    For example: `await send_async(client, client.build_request("POST", url, json=body))`. It adds the effect's
+    idempotency key as the `Idempotency-Key` header. If the request fails, the exception tells the journal whether it is
+    safe to repeat, so let it propagate. This is the async form of `send`, which lists the errors.
     """
     exchange = _Exchange("http.send_async", client, httpx.AsyncClient, request)
     exchange.request.extensions["trace"] = exchange.trace_async

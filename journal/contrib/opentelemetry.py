@@ -61,8 +61,13 @@ class OpenTelemetryLogger:
     call `trace_jobs`.
 
     There are two metrics: the histogram `journal.effect.duration`, in seconds, and the counter
-    `journal.effect.outcomes`. Their attribute `journal.effect.outcome` is `accepted` (it happened), `uncertain`,
-    `failed` or `unresolved` (not known yet). The counter also has `reused`, for a call that returned a recorded result.
+    `journal.effect.outcomes`. Their attribute `journal.effect.outcome` is one of these:
+
+    - `accepted`: The effect happened.
+    - `uncertain`: The effect was recorded as uncertain, so it may or may not have happened.
+    - `failed`: The effect failed.
+    - `unresolved`: The outcome is not known yet.
+    - `reused`: The call returned a recorded result. Only the counter has this value.
 
     Args:
         logger: A standard or structlog logger to which all events are forwarded. Defaults to the standard `journal` logger.

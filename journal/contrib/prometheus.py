@@ -75,8 +75,8 @@ class JournalCollector(Collector):
     A closed or unreadable journal reports only `journal_up 0`, and so does a PostgreSQL server that does not answer
     within 3 seconds. Read errors are logged to the standard `journal` logger.
 
-    Counting the records of a large journal is slow. If it takes more than 0.1 seconds, the counts are cached for 100
-    times as long as it took. That is measured in CPU time, or in elapsed time on PostgreSQL.
+    Counting the records of a large journal is slow. If counting takes more than 0.1 seconds, the counts are cached for
+    100 times that duration, so they can be out of date. The duration is CPU time, or elapsed time on PostgreSQL.
 
     Args:
         *journals: `Journal` or `AsyncJournal` instances. For an `App`, pass `app.journal`.

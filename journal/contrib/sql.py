@@ -51,7 +51,9 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
     calling `function`.
 
     If no transaction is in progress, the call begins and commits one. If your effect has begun one on `connection`, the
-    call is part of it, and the effect must commit it before it returns.
+    call is part of it, and the effect must commit it before it returns. If the transaction is still uncommitted then,
+    for example because the effect's caller began it, the effect fails with `RuntimeError`. Do not roll it back and
+    return: with psycopg and sqlite3, the journal does not notice the rollback.
 
     Args:
         connection: A psycopg, sqlite3, Django or SQLAlchemy connection to PostgreSQL or SQLite. No other thread or task
@@ -61,9 +63,8 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
 
     Raises:
         RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
-            `sql.once`. The effect also fails with this error if it returns while the transaction is uncommitted, as
-            when its caller began the transaction. With psycopg and sqlite3, a rollback by the effect itself is not
-            noticed. Also raised if the key was reused after the app's `forget_after`, and `prune` has not deleted its row.
+            `sql.once`. Also raised if the effect's key was reused after the app's `forget_after`, and `prune` has not
+            deleted the old row.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -82,9 +83,14 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
 async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, returns: Any = None) -> T:
     """Change your own database exactly once from inside an `async def` effect, and return the result of `function`.
 
-    `function` is an `async def` that makes its changes on `connection`, an asyncio connection of psycopg or SQLAlchemy.
-    If the effect runs again, it gets the stored result, and `function` is not called. This is the async form of `once`,
-    which has the details.
+    Declare the effect with `idempotent=True`, and create the table `journal_once` beforehand with `install_async`. If
+    the effect runs again, it gets the result from that table, and `function` is not called. This is the async form of
+    `once`, which has the details.
+
+    Args:
+        connection: An asyncio connection of psycopg or SQLAlchemy. No other thread or task may be using it.
+        function: An `async def` that makes the changes on `connection`. It must neither commit nor roll back.
+        returns: The type of the result. By default, the result must be plain JSON.
     """
     call = _Call("sql.once_async", returns)
     database = adapt_async(connection)
@@ -102,7 +108,10 @@ def install(connection: Any) -> None:
     """Create the table `journal_once` in your database, unless it exists. Call this at startup or in a migration.
 
     `once` uses the table to remember which effects have already changed the database. Several processes may call this
-    at the same time. If `connection` is in a transaction, you must commit that. Otherwise the call commits by itself.
+    at the same time.
+
+    `connection` is a psycopg, sqlite3, Django or SQLAlchemy connection. If it is in a transaction, you must commit
+    that. Otherwise the call commits by itself.
     """
     database = adapt(connection)
     with database.atomic():
@@ -114,7 +123,10 @@ async def install_async(connection: Any) -> None:
     """Create the table `journal_once` in your database, unless it exists. Call this at startup or in a migration.
 
     `once_async` uses the table to remember which effects have already changed the database. This is the async form of
-    `install`, for an asyncio connection of psycopg or SQLAlchemy.
+    `install`.
+
+    `connection` is an asyncio connection of psycopg or SQLAlchemy. If it is in a transaction, you must commit that.
+    Otherwise the call commits by itself.
     """
     database = adapt_async(connection)
     async with database.atomic():
@@ -128,10 +140,11 @@ def prune(connection: Any, before: datetime) -> int:
     `once` adds a row for each effect, to remember that it has changed the database. **If an effect is retried after its
     row is deleted, it makes its change again.** So choose a time before the start of the oldest unfinished job.
 
-    If the app has `forget_after`, which lets old keys be used again, delete the rows sooner than that. Otherwise a new
-    effect with an old key raises `RuntimeError`. The age of a row is measured by the app's clock.
+    If the app has `forget_after`, which lets old keys be used again, delete the rows before they reach that age.
+    Otherwise a new effect with an old key raises `RuntimeError`. The age of a row is measured by the app's clock.
 
-    If `connection` is in a transaction, you must commit that. Otherwise the call commits by itself.
+    `connection` is a psycopg, sqlite3, Django or SQLAlchemy connection. If it is in a transaction, you must commit
+    that. Otherwise the call commits by itself.
 
     Raises:
         TypeError: `before` is not a `datetime`.
@@ -147,6 +160,9 @@ async def prune_async(connection: Any, before: datetime) -> int:
 
     `once_async` adds a row for each effect, and would repeat the change without it. So choose a time before the start
     of the oldest unfinished job. This is the async form of `prune`, which has the details.
+
+    `connection` is an asyncio connection of psycopg or SQLAlchemy. If it is in a transaction, you must commit that.
+    Otherwise the call commits by itself.
     """
     database = adapt_async(connection)
     async with database.atomic():

@@ -61,7 +61,8 @@ def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | 
 
     For example, a job that sleeps for three days finishes at once. The function runs the jobs that are due, moves the
     `ManualClock` to the next time at which one is due, and repeats that until no job waits for a time. This skips
-    sleeps, delays, rate limits, retries, `grace` periods and timeouts.
+    sleeps, delays, rate limits, timeouts and the waits between retries. It also skips `grace`, the time that a job
+    waits for a late request to reach the provider.
 
     Args:
         app: The app, whose `clock` option must be `clock`.

@@ -91,8 +91,8 @@ def after_crash(
     Write `with after_crash(scenario, bank, number=7) as path:`. `path` is the journal as that crash left it. Inside the
     block, call `scenario(path)` to run the recovery in the current process, for example under a debugger.
 
-    If the scenario calls `FakeRecipient.fail_next`, that error occurs again. If the order of threads or tasks varies,
-    the same number may identify a different crash.
+    An error that the scenario schedules with `FakeRecipient.fail_next` is raised again in the recovery. If the order of
+    threads or tasks varies, the same number may identify a different crash.
 
     Args:
         scenario: The function that runs your service, as passed to `crash_points`.
@@ -101,7 +101,8 @@ def after_crash(
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
 
     Raises:
-        RuntimeError: If the scenario is not testable (see `crash_points`) or finishes before the crash point.
+        RuntimeError: If the scenario finishes before the crash point, or `crash_points` would reject it, for example
+            because it raises or times out.
         TypeError: If no fake provider is given, or an argument has the wrong type.
         ValueError: If `number` is out of range, or `timeout` is not positive.
     """

@@ -48,11 +48,13 @@ CREATE TABLE IF NOT EXISTS reconciling (effect TEXT);
 
 @runtime_checkable
 class Recipient(Protocol):
-    """The interface of a fake provider, such as a mail server, that counts how often each effect was performed.
+    """An interface that you implement to use your own fake provider in the crash test `crash_points`.
 
-    "Recipient" is the test kit's name for a provider. `crash_points` reads the counts to find duplicated and lost
-    effects. Use `FakeRecipient`, or implement this interface to test against a fake of your own. Your service runs in
-    child processes during the test, so store the counts in a file or a server.
+    Write a class with the methods `deliveries` and `clear`; it need not inherit from this one. It must count how often
+    each effect was performed, so that the test can find duplicated and lost effects. Your service runs in child
+    processes during the test, so store the counts in a file or a server.
+
+    "Recipient" is the test kit's name for a provider. `FakeRecipient` is a ready-made implementation.
     """
 
     def deliveries(self) -> Mapping[Any, int]:
@@ -75,7 +77,7 @@ class FakeRecipient:
     Call `deliver(key)` from your effect and `find(key)` from its `reconcile` lookup, and then check `deliveries()`. The
     counts are in a SQLite file, so threads and processes can share them.
 
-    It also simulates a request that arrives late. If your process is killed during `deliver`, the request stays in
+    The fake also simulates late requests. If your process is killed during `deliver`, the request stays in
     transit, and `find` does not see it. It arrives with the next request for the same key, or just before
     `crash_points` reads the counts.
 

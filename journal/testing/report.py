@@ -68,8 +68,8 @@ class CrashReport(msgspec.Struct, frozen=True):
         unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
             listed if it never reaches the provider and does not stop `recover`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
-        overlooked: Effects that are recorded as uncertain, although the provider had performed them. If their
-            `reconcile` lookup asked a `FakeRecipient` and still missed that, the violation has a `reason`.
+        overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
+            `reconcile` lookup asked a `FakeRecipient` and still missed the effect, `Violation.reason` is set.
         unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.
         skipped: The number of crashes that were not tested, because of `points_max` or because the service did not
             reach that point again.

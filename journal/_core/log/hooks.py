@@ -41,12 +41,13 @@ class Reducer(msgspec.Struct, frozen=True):
         initial: `initial()` returns the state of an empty stream.
         apply: `apply(state, operation)` returns the state after one more event (operation).
         snapshot_every: Save the state after this many operations.
-        version: Increase it whenever you change the functions or the type. Code with an earlier version then cannot
-            delete operations that this version needs.
-        upgrade: Needed if you change the reducer after `Journal.compact` has deleted old operations, because the state
-            cannot be computed again then. It receives the saved state as plain JSON, and returns it as `type`. That
-            state may come from any earlier version, or from this version with another type. Only one from an earlier
-            version is overwritten.
+        version: Increase it whenever you change the functions or the type. Once the new version has saved a state,
+            `Journal.compact` in a process with an earlier version refuses to delete operations that the new one needs.
+        upgrade: Converts a state that an older reducer saved. You need it if you change the reducer after
+            `Journal.compact` has deleted old operations, because the state cannot be computed again then. It receives
+            the saved state as plain JSON, and returns a value of `type`. The saved state may come from any earlier
+            `version`, or from the same `version` if you changed only `type`. In that last case the converted state is
+            never saved, so increase `version` too.
         envelope: If true, `apply` receives an `Envelope`, which has the operation with its number, ID, actor and time.
             The journal's `validate` and `authorize` still receive the bare operation.
         type: The type of the state. The state is stored as JSON of at most 16 MiB, and read back as this type.

@@ -73,14 +73,22 @@ def submit(
 ) -> Job[R]:
     """Submit a job only if the current Django transaction commits. Outside a transaction, submit it at once.
 
-    Use it in place of `handler.submit`, as in `submit(fulfil, order, id=order.id)`. `operation` is the handler's
-    argument, and `using` is the alias of the database. The returned job does not exist before the commit.
+    Use it in place of `handler.submit`, as in `submit(fulfil, order, id=order.id)`. The returned job does not exist
+    before the commit.
 
-    If the journal and that database are both on PostgreSQL, the job is stored as part of the transaction, so it cannot
-    be lost. The journal must then be in that same database. If it is in another, set `"OUTBOX": False` in
+    If the journal and the Django database are both on PostgreSQL, the job is stored as part of the transaction, so it
+    cannot be lost. The journal must then be in that same database. If it is in another, set `"OUTBOX": False` in
     `settings.JOURNAL`.
 
     With that setting, or without PostgreSQL, the job is submitted just after the commit. A crash in between loses it.
+
+    Args:
+        handler: The `@app.handler` function that the job runs.
+        operation: The handler's argument.
+        id: Identifies the job, such as an order number.
+        delay: Do not start the job before this much time has passed, in seconds or as a `timedelta`. It can also be a
+            `datetime` with a time zone.
+        using: The alias of the Django database that has the transaction.
 
     Raises:
         InvalidOperationError: The value cannot be stored. This is raised by the call, and not after the commit.
