@@ -288,8 +288,8 @@ class Admin:
         A worker runs the job, and the handler receives the current time. The job runs even if the schedule has
         `overlap=False` and an earlier job is unfinished. `actor` is your name, and `reason` is only logged.
 
-        To start the job only if the schedule has had no other since you looked, pass its `ScheduleStatus.position` as
-        `expected_position`.
+        To start the job only if the schedule has started no other job since you called `status`, pass the
+        `position` of its entry in `Status.schedules` as `expected_position`.
 
         Returns:
             The new job's ID. `None` if `expected_position` is out of date, or this was already called in this second.
@@ -500,7 +500,8 @@ class Admin:
 
         A stream is the name under which values are submitted or appended. For jobs, it is the handler's name by
         default. Each value is treated as in `erase`: its content goes, and its ID remains so that nothing runs again.
-        Values from before a `Journal.reset` are included.
+        Values from before a `Journal.reset` are included. If any job could not be erased by `erase`, such as an
+        unfinished one, this raises the same error before it changes anything.
 
         Return the number of records changed. If the call is interrupted, repeat it. `actor` is your name and `reason`
         your explanation; both are logged, and stored with each erased job.

@@ -13,7 +13,10 @@ from typing import Final, NamedTuple
 
 
 class Verdict(StrEnum):
-    """What a call of an effect should do next, such as run it, look it up, or return its recorded outcome."""
+    """The library's decision on a call of an effect: `START`, `WAIT`, `RECONCILE`, `PROBE` or `REUSE`.
+
+    `decide` returns it. You need it only to build your own recovery on the same rules; `App` and `Journal` never return it.
+    """
 
     START = "start"
     """Commit the next intent, then run the effect."""

@@ -243,12 +243,10 @@ class App:
                 and steps. If you rename the function, pass the old name, or its earlier calls are not recognized.
             key: A function that decides which calls are the same effect, such as `lambda order: order.id`. It takes any
                 of the effect's arguments by name, and returns a string, an integer, a `UUID` or a tuple of them.
-                Without it, each job can call the effect once. `journal` commands show the full key as `(name, *parts)`,
-                where `parts` is what this function returned. Without `key`, they show `(handler, 1, job_id, name)`. The
-                1 increases if `Journal.reset` restarts the handler's stream.
+                Without it, each job can call the effect once. Errors and `journal` commands show the full key, such as
+                `("charge", "order-7")`. Without `key`, it names the job: `("fulfil", 1, "order-7", "charge")`.
             scope: With "journal", the effect runs once per key across all jobs. With "job", it runs once per key in
-                each job, which suits a call in a loop. "job" requires `key`, and the full key is then
-                `(handler, 1, job_id, name, *parts)`.
+                each job, which suits a call in a loop. "job" requires `key`.
             idempotent: `True` if a failed or interrupted attempt is safe to repeat, because the provider ignores
                 duplicates. Pass a duration if that holds only for so long after the first attempt.
             retry: How often and how soon the function and its `reconcile` lookup are retried. A call outside a job
@@ -262,10 +260,10 @@ class App:
                 the job, and "raise" raises `EffectFailedError`, so that the handler can do something else.
             grace: How long a request can take to reach the provider after a crash or timeout. A lookup that finds
                 nothing is trusted only after this time. The default is the app's `grace`.
-            run_timeout: Your promise that the function sends its request within this time, or never. With it, a worker
-                can trust a lookup that finds nothing even if the sender's host has vanished. In a job, an idempotent
-                `async def` is cancelled and retried after this time. Any other effect is never interrupted. The default
-                is the app's `run_timeout`.
+            run_timeout: Your promise that the function sends no request later than this after its start. If its host
+                stops responding, another worker waits this long, and then for `grace`, before it trusts a lookup that
+                finds nothing. In a job, an idempotent `async def` is cancelled and retried after this time. Any other
+                effect is never interrupted. The default is the app's `run_timeout`.
             limit: A limit from `App.limit` or `Limit.by`, or a list of them. A call starts only when all of them have
                 room.
             exclude: The names of arguments that must not be stored, such as clients and secrets. All other arguments

@@ -11,6 +11,7 @@ import pytest
 
 from tests.integration.docs import pages
 from tests.integration.docs.pages import PAGES, ROOT, read_blocks, read_commands
+from tests.support import cli
 from tests.support.programs import django_6_python
 
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
@@ -120,13 +121,7 @@ def test_documented_command_and_options_exist(command: str) -> None:
     options = [word.split("=")[0] for word in words if word.startswith("-")]
     subcommand = itertools.takewhile(str.isalpha, words[1:2])
 
-    done = subprocess.run(
-        [sys.executable, "-c", "from journal.cli import main; main()", words[0], *subcommand, "--help"],
-        env=os.environ | {"COLUMNS": "200", "NO_COLOR": "1", "TERM": "dumb"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = cli.run(words[0], *subcommand, "--help")
 
-    assert done.returncode == 0, done.stderr
+    assert done.exit_code == 0, done.output
     assert [option for option in options if option not in done.stdout] == []
