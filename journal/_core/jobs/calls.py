@@ -18,9 +18,9 @@ from journal._core.jobs.permits import Delayed, Permit
 from journal._core.jobs.recording import Update
 from journal._core.jobs.replay import Turn, call_id, first_position
 from journal._core.jobs.supervisors import AppCall, Budget
-from journal._core.requests import CallbackError, Read, Reconcile, Steps, Suspended
+from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
-from journal._store import Conflict, Receipt, Row, Write, read_restored
+from journal._store import Conflict, Receipt, Row, Write
 
 _LOOKUP_OVERDUE_SECONDS: Final = 30
 """A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
@@ -45,7 +45,7 @@ class JobCall(AppCall):
         turn: Turn,
     ) -> None:
         permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
-        super().__init__(call, policy, permit)
+        super().__init__(execution.app, call, policy, permit)
         self._execution = execution
         self._turn = turn
         self._record = execution.new_call(
@@ -161,7 +161,7 @@ class JobCall(AppCall):
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
             yield from late_successes.apply_for_key(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
-        if mark := (yield from self.find_restore(self._execution.app, job.root or job.operation)):
+        if mark := (yield from self.find_restore(job.root or job.operation)):
             known = self._execution.history.record_of(self._record)
             is_checked = known is not None and known.checked_restore == mark.at
             if not is_checked and (state is None or state.position <= mark.head):
@@ -242,7 +242,7 @@ class JobCall(AppCall):
             raise execution.postpone(error)
         match error.reason:
             case "restored":
-                yield from self._after_probe(started_at)
+                yield from self._after_probe()
             case "too-early":
                 raise execution.wait("grace", due_at=error.retry_at, effect=key)
             case "run-failed":
@@ -261,22 +261,14 @@ class JobCall(AppCall):
             case _:
                 yield from self._after_failed_lookup(error)
 
-    def _after_probe(self, started_at: int) -> Steps[None]:
+    def _after_probe(self) -> Steps[None]:
         """Handle an effect that has no record after a restore, and that the provider does not know either."""
-        mark = yield Read(read_restored)
-        if not mark.confirmed_at:
+        mark = self._restore
+        if mark is None or not mark.confirmed_at:
             raise self._execution.wait("restored")
-        if self.call.intent.reconcile is not None:
-            self._check_grace_after_restore(mark, started_at)
-            # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
-            yield from self._execution.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
+        # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
+        yield from self._execution.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
         self.probes, self._restore = False, None
-
-    def _check_grace_after_restore(self, mark: RestoredRow, asked_at: int) -> None:
-        """Make the job wait if the request of an attempt that the restore has lost could still arrive."""
-        quiet_at = mark.at + self.call.grace()
-        if asked_at < quiet_at:
-            raise self._execution.wait("grace", due_at=quiet_at)
 
     def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
         execution, key = self._execution, self.call.encoded_key
@@ -319,25 +311,16 @@ class JobCall(AppCall):
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
         self._execution.check()
-        asked_at = self._execution.ctx.now()
         yield from self.take_permit()
         self._note_started()
-        try:
-            with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
-                answer = yield from self.ask(request)
-        except errors.NotPerformed as error:
-            if errors.is_negative_answer(error):
-                self._check_negative_answer(asked_at)
-            raise
-        if answer is None:
-            self._check_negative_answer(asked_at)
-        return answer
+        with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
+            return (yield from self.ask(request))
 
-    def _check_negative_answer(self, asked_at: int) -> None:
+    def check_negative_answer(self, asked_at: int) -> Steps[None]:
+        """Also end the call if the effect has no attempts left, and its job is to be parked."""
         if not self.may_repeat and self.policy.on_exhausted == "park":
             raise _Exhausted  # The effect stays as it is, so that `Job.retry` can repeat it.
-        if self._restore is not None and not self.probes:
-            self._check_grace_after_restore(self._restore, asked_at)
+        yield from super().check_negative_answer(asked_at)
 
     def _note_started(self) -> None:
         self._execution.replay.unblock(self._turn)

@@ -60,7 +60,7 @@ class DirectCall(AppCall):
     wait_seconds = None
 
     def __init__(self, app: AppContext, call: EffectCall, policy: Policy, arguments: bytes, values: Any) -> None:
-        super().__init__(call, policy, Permit(app, policy, lambda: values))
+        super().__init__(app, call, policy, Permit(app, policy, lambda: values))
         self._recorder = Recorder(app, call.ctx)
         self._record = CallRecord(
             job=b"",
@@ -77,7 +77,7 @@ class DirectCall(AppCall):
         """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
         self.permit.counts()
         if root:
-            self._restore = yield from self.find_restore(self._recorder.app, root)
+            self._restore = yield from self.find_restore(root)
         try:
             state = yield from _when_permitted(self._recorder.app, self.policy, self.permit, self._attempt)
         except Exception:
@@ -97,15 +97,12 @@ class DirectCall(AppCall):
 
     def _probe(self, state: Row[EffectEntry] | None, mark: RestoredRow) -> Steps[Row[EffectEntry] | None]:
         """Look for an attempt that a restore has lost. Return its outcome, or `None` if the effect may run."""
-        asked_at, quiet_at = self.call.ctx.now(), mark.at + self.call.grace()
         self.probes = True
         try:
             return (yield from self.settle(state))
         except errors.EffectUnresolvedError as error:
             if error.reason != "restored" or not mark.confirmed_at:
                 raise
-        if asked_at < quiet_at:
-            raise errors.EffectUnresolvedError(self.call.key, "too-early", retry_at=quiet_at)
         return None
 
     def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
@@ -170,8 +167,7 @@ class StoredCall(AppCall):
     """A worker's check of an effect that was called directly, or by a job that has finished."""
 
     def __init__(self, app: AppContext, call: EffectCall, policy: Policy, row: Row[CallRecord], values: Any) -> None:
-        super().__init__(call, policy, Permit(app, policy, values))
-        self._app = app
+        super().__init__(app, call, policy, Permit(app, policy, values))
         self._row = row
         self._recorder = Recorder(app, call.ctx)
         self._resend_after: int | None = None
@@ -227,7 +223,7 @@ class StoredCall(AppCall):
         if retry_at := getattr(error, "retry_at", None):
             return {"due_at": retry_at}
         failed = self._row.record.failed_lookups + 1
-        delay = retry.delay(failed, self._app.random())
+        delay = retry.delay(failed, self.app.random())
         if self.failure is not None and isinstance(self.failure.error, errors.RetryAfter):
             yield from self.permit.hold(self.failure.error)
         return {"failed_lookups": failed, "due_at": now + nanoseconds(delay) if retry.allows(failed) else None}

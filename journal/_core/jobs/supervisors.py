@@ -8,16 +8,17 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from journal._core.effects.ledger import record_of
+from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.options import AppContext, Policy
 from journal._core.jobs.permits import Permit
-from journal._core.requests import Read, Reconcile, Steps
+from journal._core.requests import Read, Reconcile, Steps, Suspended
 from journal._records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
 from journal._store import Row, Write, read_restored
 from journal.errors import (
     EffectUncertainError,
+    EffectUnresolvedError,
     NotPerformed,
     RetryAfter,
     is_after_action,
@@ -32,6 +33,14 @@ _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 
 class RunTimeoutError(TimeoutError):
     """Ends an attempt that was cancelled because its `run_timeout` had passed. It proves nothing about the effect."""
+
+
+class _TooEarly(Suspended):
+    """Discards a lookup's negative answer, which does not count before `quiet_at`."""
+
+    def __init__(self, quiet_at: int) -> None:
+        super().__init__()
+        self.quiet_at = quiet_at
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -55,7 +64,8 @@ class AppCall(ABC):
 
     wait_seconds: float | None = 0
 
-    def __init__(self, call: EffectCall, policy: Policy, permit: Permit) -> None:
+    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, permit: Permit) -> None:
+        self.app = app
         self.call = call
         self.policy = policy
         self.permit = permit
@@ -93,21 +103,36 @@ class AppCall(ABC):
 
     def ask(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup, and keep its exception unless that is its answer."""
+        asked_at = self.call.ctx.now()
         try:
-            return (yield request)
+            answer = yield request
         except Exception as error:
-            if not is_negative_answer(error):
+            if is_negative_answer(error):
+                yield from self.check_negative_answer(asked_at)
+            else:
                 self.failure = Failure(error, is_lookup=True)
             raise
+        if answer is None:
+            yield from self.check_negative_answer(asked_at)
+        return answer
+
+    def check_negative_answer(self, asked_at: int) -> Steps[None]:
+        """End the call if the request of an attempt that a restore has lost could still arrive."""
+        mark = yield from self.find_restore()
+        if mark is None or asked_at >= (quiet_at := mark.at + self.call.grace()):
+            return
+        # Until the confirmation, the effect protocol itself acts on a negative answer only if the effect is open.
+        if mark.confirmed_at or is_open((yield self.call.read_state())):
+            raise _TooEarly(quiet_at)
 
     def keep_finding(self, write: Write) -> Steps[None]:
         """For an intent that is not committed, keep the lookup's finding that the last attempt was not performed."""
         if write.records[:-1]:
             yield replace(write, records=write.records[:-1])
 
-    def find_restore(self, app: AppContext, root: int) -> Steps[RestoredRow | None]:
+    def find_restore(self, root: int = 0) -> Steps[RestoredRow | None]:
         """Return the restore that may have lost an attempt of a job with this `root`, if the effect has a lookup."""
-        if self.call.intent.reconcile is None or not (app.ctx.store.is_restored or app.was_restored):
+        if self.call.intent.reconcile is None or not (self.app.ctx.store.is_restored or self.app.was_restored):
             return None
         mark: RestoredRow | None = yield Read(read_restored)
         is_newer = mark is not None and mark.confirmed_at and root > mark.confirmed_head
@@ -115,7 +140,10 @@ class AppCall(ABC):
 
     def settle(self, hint: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
         """Run the effect protocol once."""
-        return replace(self.call, supervisor=self, hint=hint).settle()
+        try:
+            return (yield from replace(self.call, supervisor=self, hint=hint).settle())
+        except _TooEarly as early:
+            raise EffectUnresolvedError(self.call.key, "too-early", retry_at=early.quiet_at) from None
 
     def value(self, state: Row[EffectEntry]) -> Any:
         """Return the function's result from an accepted state."""

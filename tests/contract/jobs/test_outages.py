@@ -14,6 +14,7 @@ from journal import (
     App,
     EffectConflictError,
     EffectInFlightError,
+    EffectUnresolvedError,
     JournalBusyError,
     NotPerformed,
     Retry,
@@ -157,6 +158,44 @@ def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
     site.run()
     assert (status(job), len(times)) == (COMPLETED, 1)
     assert has_happened or times[0] >= restored_at + 60 * 10**9
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("is_confirmed", [False, True])
+@pytest.mark.parametrize("caller", ["step", "application"])
+def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_can_arrive(
+    site: Site, app: App, tmp_path: Path, caller: str, is_confirmed: bool
+) -> None:
+    send = Stub(TimeoutError(), "sent")
+    charge = app.effect(name="charge", key=lambda order: order, grace=60)(lambda order: send())
+    find = Stub(NotPerformed())
+    charge.reconcile(lambda: find())
+    tool = app.step(name="tool")(lambda order: charge(order))
+    fulfil = app.handler(name="fulfil")(lambda order: tool(order))
+
+    def call() -> None:
+        if caller == "step":
+            fulfil.submit(1, id="a")
+        else:
+            with contextlib.suppress(EffectUnresolvedError):
+                charge(1)
+        site.recover()
+
+    call()
+    site.clock.advance(1_000)
+    app.journal.backup(tmp_path / "backup")
+
+    restore(site, tmp_path / "backup")
+    if is_confirmed:
+        app.journal.confirm_restored()
+    for _ in range(2):
+        call()
+        site.clock.advance(59 / 2)
+    call()
+    assert send.count == 1
+    site.clock.advance(60)
+    call()
+    assert send.count == 2
 
 
 @contextlib.contextmanager
