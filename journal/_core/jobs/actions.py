@@ -138,7 +138,9 @@ class RecordedAction(Action):
             return
         if known.answer == (0,) or not self._is_checked(known):
             return
-        if not (yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)):
+        has_value = yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)
+        is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
+        if not has_value and not is_gone:
             raise execution.reject_changed_value(call)
 
     def _is_checked(self, recorded: CallRecord) -> bool:

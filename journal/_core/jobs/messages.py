@@ -44,8 +44,11 @@ def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
     return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
 
 
-def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_type: type) -> Steps[bool]:
-    """Return whether a job has the value of `event`, if its stored value is read as `value_type` with its defaults."""
+def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_type: type) -> Steps[bool | None]:
+    """Return whether a job has the value of `event`, if its stored value is read as `value_type` with its defaults.
+
+    Return `None` if there is no value to compare: it has not arrived, or has expired or been erased with its job.
+    """
 
     def read(reader: Reader) -> Row[EventRecord] | None:
         (job,) = reading.find_jobs(reader, [name])
@@ -55,7 +58,7 @@ def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_typ
 
     row = yield Read(read)
     if row is None or not row.record.value:
-        return False
+        return None
     load = ctx.codec.of(value_type, "value").load
     try:
         return ctx.codec.fingerprint(load(row.record.value)) == ctx.codec.fingerprint(load(event.value or b""))

@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import uuid
+from dataclasses import make_dataclass
 from typing import Any
 
 import pytest
 
 from journal import App, JobNotFoundError
-from tests.support.service import COMPLETED, DIVERGED, Site, status
+from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Stub
 
 
@@ -181,3 +182,33 @@ def test_replay_that_gives_an_id_to_another_value_is_parked(site: Site, app: App
     job.retry(accept_changes=True)
     site.run()
     assert status(job) == COMPLETED
+
+
+@pytest.mark.parametrize("end", ["expired", "forgotten", "erased"])
+def test_new_field_with_a_default_does_not_park_a_job_whose_target_is_gone(site: Site, end: str) -> None:
+    options = {"expired": {"retention": 5}, "forgotten": {"retention": 5, "forget_after": 10}, "erased": {}}[end]
+
+    def release(*new_fields: Any) -> Any:
+        app, payment = site.deploy(**options), make_dataclass("Payment", [("cents", int), *new_fields])
+        account = inbox(site)
+
+        @app.handler
+        def pay(cents: int) -> None:
+            account.job("a").deliver("pay", payment(cents))
+            app.wait_for("end")
+
+        return account, pay
+
+    account, pay = release()
+    account.submit(1, id="a")
+    account.submit(0, id="later")
+    pay.submit(5, id="p")
+    for _ in range(3):
+        site.recover(after=3600)
+    if end == "erased":
+        site.admin.erase("account", "a", **BY)
+
+    _, pay = release(("currency", str, "EUR"))
+    pay.job("p").deliver("end")
+    site.recover()
+    assert (status(pay.job("p")), site.done) == (COMPLETED, [{"cents": 5}])
