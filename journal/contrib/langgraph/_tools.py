@@ -19,9 +19,10 @@ from langgraph.types import Command
 
 from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_attempt
 from journal.app.decorators import allow_large_result
+from journal.app.functions import Function
 from journal.app.options import exception_types
 from journal.contrib.langgraph import _outcomes
-from journal.contrib.langgraph._keys import call_key, running, stop_if_unknown
+from journal.contrib.langgraph._keys import Key, call_key, running, stop_if_unknown
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -80,11 +81,27 @@ def at_most_once(
             **options,
         )(allow_large_result(body))
         name = options.get("name") or function.__name__
-        find_key = tuple if key else functools.partial(call_key, app, name)
+        find_key = _key_finder(app, function, name, key)
         tool: Effect[P, R] = _outside_effect(app, function, effect, name, find_key)
         return tool
 
     return decorate
+
+
+def _key_finder(app: App, function: Any, name: str, key: Callable[..., Any] | None) -> Callable[..., Key]:
+    """Return a function of a call's arguments that returns the parts of the effect's key that follow its name."""
+    if key is None:
+        return lambda *_args, **_kwargs: call_key(app, name)
+    declared = Function(function, name, app._codec)  # noqa: SLF001 - private to users
+    names = declared.names_taken_by(key, "key")
+
+    def find_key(*args: Any, **kwargs: Any) -> Key:
+        bound = declared.signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        parts = key(**{each: bound.arguments[each] for each in names})
+        return parts if isinstance(parts, tuple) else (parts,)
+
+    return find_key
 
 
 def _is_injected(hint: Any) -> bool:
@@ -105,9 +122,7 @@ def _mentions_command(hint: Any) -> bool:
     return (typing.get_origin(hint) or hint) is Command or any(map(_mentions_command, typing.get_args(hint)))
 
 
-def _outside_effect(
-    app: App, function: Any, effect: Any, name: str, find_key: Callable[[], tuple[str | int, ...]]
-) -> Any:
+def _outside_effect(app: App, function: Any, effect: Any, name: str, find_key: Callable[..., Key]) -> Any:
     """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
     lookups = []
 
@@ -132,7 +147,7 @@ def _outside_effect(
         return await effect(*args, **kwargs)
 
     def call(*args: Any, **kwargs: Any) -> Any:
-        parts = find_key()
+        parts = find_key(*args, **kwargs)
         try:
             with _using_key(name, parts), _outcomes.presenting_errors():
                 return _outcomes.decode(settle(*args, **kwargs))
@@ -141,7 +156,7 @@ def _outside_effect(
             raise
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        parts = await asyncio.to_thread(find_key)
+        parts = await asyncio.to_thread(find_key, *args, **kwargs)
         try:
             with _using_key(name, parts), _outcomes.presenting_errors():
                 return _outcomes.decode(await settle_async(*args, **kwargs))

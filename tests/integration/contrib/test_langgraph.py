@@ -304,6 +304,31 @@ def test_idempotent_tool_keeps_its_key_unless_it_was_not_performed(
     assert (state["messages"][-1].content, len(set(keys))) == ("refunded", key_count)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("key", [lambda order: order, lambda order, shop: (shop, order)], ids=["value", "tuple"])
+def test_idempotent_tool_with_its_own_key_stops_the_graph_if_its_answer_is_lost(
+    app: App, key: Any, is_async: bool
+) -> None:
+    keys = []
+
+    def refund(order: int, shop: str = "main") -> str:
+        """Refund an order."""
+        keys.append(current_attempt().idempotency_key)
+        if len(keys) == 1:
+            raise TimeoutError
+        return "refunded"
+
+    async def refund_async(order: int, shop: str = "main") -> str:
+        """Refund an order."""
+        return refund(order)
+
+    effect = at_most_once(app, key=key, idempotent=True)(refund_async if is_async else refund)
+    graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
+    with pytest.raises(EffectUnresolvedError):
+        invoke(graph, PROMPT, is_async)
+    assert (invoke(graph, None, is_async)["messages"][-1].content, len(set(keys))) == ("refunded", 1)
+
+
 @pytest.mark.parametrize("idempotent", [False, True])
 def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(
     app: App, bank: Path, idempotent: bool
