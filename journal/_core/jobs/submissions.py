@@ -157,10 +157,12 @@ class Submitter(msgspec.Struct, frozen=True):
         unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
         if unknown and (execution.replay.required or execution.replay.skippable):
             existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
-            for op_id in [op_id for op_id in unknown if op_id not in existing][:1]:
-                yield from execution.check_path(turn, f"submit {op_id!r} to {stream!r}", calls[op_id])
-        for call in list(calls.values())[-1:]:
-            yield from execution.take_turn(turn, call)
+            new = [op_id for op_id in unknown if op_id not in existing]
+            if new:
+                yield from execution.check_path(turn, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
+        if calls:
+            last_call = list(calls.values())[-1]
+            yield from execution.take_turn(turn, last_call)
         if len(replayed) < len(calls):
             execution.replay.give_way(turn)
         return calls, replayed
