@@ -314,3 +314,10 @@ def test_stream_is_compacted_up_to_the_jobs_that_are_still_needed(site: Site, ap
     position = first.info().operation_position
 
     assert app.journal.compact(pack.stream, position) == position
+
+
+def test_parent_may_submit_no_children(site: Site, app: App) -> None:
+    child = app.handler(name="child")(lambda _: None)
+    job = app.handler(name="parent")(lambda _: len(child.submit_all([]))).submit(1, id="p")
+    site.recover()
+    assert job.result(0) == 0
