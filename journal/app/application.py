@@ -746,7 +746,8 @@ class App:
         that you remove. `name` is a name of your choice for the change.
 
         The result is `False` if the job had already passed this point under the old code, which means that it has
-        called a later effect, step or wait. Otherwise it is `True`. A job gets the same answer in every replay.
+        called a later effect, step or wait. Otherwise it is `True`. A job gets the same answer in every replay,
+        unless a worker with the old code has taken it past this point in the meantime.
 
         Raises:
             RuntimeError: It was called outside a handler.

@@ -297,8 +297,8 @@ class Execution(Recorder):
         """End the execution because it has left the job's path."""
         if missing.call.kind == "wait":
             problem = (
-                f"has not reached wait {missing.call.name!r}, which code with a call of app.patched() has started; "
-                "deploy that code again"
+                f"has not reached wait {missing.call.name!r}, which another version of the code has started; "
+                "deploy that version again"
             )
         else:
             problem = (

@@ -22,6 +22,7 @@ class History:
         calls: The last known record of each call. The execution keeps it up to date.
         results: By call, the row of the effect's last event, of the step's result or of the finished job that it
             waited for, as of the start of the execution.
+        checked_waits: The waits that a patch can make required. None were recorded before an operator accepted changes.
         last_wait: The wait that earlier executions started last, or `None`.
         submitted: By stream and ID, the operations that the job has submitted. They are read only if one has changed.
     """
@@ -30,6 +31,7 @@ class History:
         self.calls: dict[CallId, Row[CallRecord]] = {}
         self.results: dict[CallId, Row[Any]] = {}
         self.inbox = topics.Inbox(key_of(job))
+        self.checked_waits: list[CallRecord] = []
         self.last_wait: CallRecord | None = None
         self.submitted: dict[str, dict[str, OperationRecord]] = {}
         self._job = job
@@ -97,9 +99,10 @@ class History:
             is_checked = checks_path and first_position(row) > self._job.accepted
             if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
                 patch = name
-            if call.kind == "wait" and patch is not None and not call.cancelled_after:
-                replay.patched_waits[name] = patch
-                replay.required[name] = call
+            if call.kind == "wait" and is_checked:
+                self.checked_waits.append(call)
+                if patch is not None:
+                    replay.require_wait(call, patch)
             elif self.may_have_happened(call):
                 if is_checked:
                     replay.required[name] = call

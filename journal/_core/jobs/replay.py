@@ -95,8 +95,8 @@ class Replay:
     Attributes:
         unreached: The recorded calls that the execution has not made again.
         required: Those of them that are effects which may have happened, or that are in `patched_waits`.
-        patched_waits: The waits that followed a patch which the execution has not reached, each with that patch. Older
-            code lacks the patch, and must not go around a wait that newer code has started.
+        patched_waits: The waits that newer code may have started, each with the patch that suggests so: one that the
+            execution has not reached, or that has chosen the old code. The execution must not go around these waits.
         skippable: Those of them that are effects which certainly did not happen, or patches.
         outcomes: For each call that had an outcome when the execution began, the position of that outcome.
         blocked: The calls in progress that are waits, or are delayed by a limit.
@@ -153,6 +153,13 @@ class Replay:
                     del self.patched_waits[wait]
                     self._stop_requiring(wait)
             return record
+
+    def require_wait(self, wait: CallRecord, patch: CallId) -> None:
+        """Add a recorded wait to `patched_waits`, unless it was reached or the handler has cancelled it."""
+        with self._lock:
+            if call_id(wait) in self.unreached and not wait.cancelled_after:
+                self.patched_waits[call_id(wait)] = patch
+                self.required[call_id(wait)] = wait
 
     def _stop_requiring(self, call: CallId) -> None:
         if self.required.pop(call, None) and not self.required:

@@ -346,6 +346,15 @@ def patched(execution: Execution, turn: Turn, name: Any) -> Steps[bool]:
     """Return whether the job first reached this point with code that has this call. See `App.patched`."""
     name = check_name(name, "name", KEY_BYTES_MAX)
     call = execution.new_call(turn, "patch", encode_key(name), name)
+    is_new = yield from _decide_patch(execution, turn, call)
+    if not is_new:  # The job is not old if later code, from which the patch was removed, has started it.
+        for wait in execution.history.checked_waits:
+            execution.replay.require_wait(wait, call_id(call))
+    return is_new
+
+
+def _decide_patch(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+    name = call.name
     yield from execution.reach(turn, call)
     if (answer := _patch_answer(execution, call)) is not None:
         yield from execution.take_turn(turn, call)

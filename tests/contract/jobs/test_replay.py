@@ -279,19 +279,39 @@ def release_with_approval(site: Site, version: str, old_wait: str = "none") -> A
 
 
 @pytest.mark.parametrize("old_wait", ["none", "other name", "other sources"])
-def test_old_code_does_not_go_around_a_patched_wait(site: Site, old_wait: str) -> None:
-    job = release_with_approval(site, "new").submit(1, id="a")
+@pytest.mark.parametrize("newer,older", [("new", "old"), ("without the patch", "new")])
+def test_old_code_does_not_go_around_a_patched_wait(site: Site, newer: str, older: str, old_wait: str) -> None:
+    job = release_with_approval(site, newer).submit(1, id="a")
     site.recover()
     job.deliver("no")
 
-    job = release_with_approval(site, "old", old_wait).job("a")
+    job = release_with_approval(site, older, old_wait).job("a")
     site.recover()
     assert status(job) == ("parked", "diverged")
-    assert "wait 'verdict', which code with a call of app.patched() has started" in job.info().error
+    assert "wait 'verdict', which another version of the code has started" in job.info().error
 
-    job = release_with_approval(site, "new").job("a")
+    job = release_with_approval(site, newer).job("a")
     site.recover()
     assert (status(job), site.done) == (COMPLETED, [])
+
+
+def test_old_job_keeps_its_waits_when_a_patch_is_added(site: Site) -> None:
+    for is_new in (False, True):
+        app = site.deploy()
+
+        @app.handler
+        def remind(order: int) -> str:
+            app.sleep("first", 60)
+            if is_new and app.patched("approval"):
+                return str(app.wait_for("approval"))
+            app.sleep("second", 60)
+            return "old"
+
+        job = remind.submit(1, id="a")
+        site.recover()
+        site.recover(after=60)
+
+    assert job.result() == "old"
 
 
 def test_patch_may_be_removed_while_a_job_is_in_its_wait(site: Site) -> None:
