@@ -84,7 +84,8 @@ class Connection:
             if parameters is None:
                 pgconn.send_query(sql.encode())
             else:
-                pgconn.send_query_params(sql.encode(), parameters, param_formats=[1] * len(parameters), result_format=1)
+                values = list(parameters)  # Early releases of psycopg 3.2 accept only a list.
+                pgconn.send_query_params(sql.encode(), values, param_formats=[1] * len(values), result_format=1)
             while pgconn.flush():
                 self._receive(deadline, is_sending=True)
             while True:
