@@ -54,10 +54,10 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                     write = advance(state, [replace(ending, previous=state.position)], _store.SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
                     # A failover lost the intent, and perhaps its operation. Without a record, the effect would run again.
-                    first = replace(intent, previous=state.position if state else 0, operation=0)
-                    write = advance(
-                        state, [first, replace(ending, previous=PRECEDING, operation=0)], _store.SpaceClass.OUTCOME
-                    )
+                    # The step that made the request may be lost too, so a later call may have another one.
+                    first = replace(intent, previous=state.position if state else 0, operation=0, request=None)
+                    last = replace(ending, previous=PRECEDING, operation=0, request=None)
+                    write = advance(state, [first, last], _store.SpaceClass.OUTCOME)
                 elif ending.via is VIA_RUN:
                     event = replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
                     is_recorded = state and any(row.record == ending for row in read_events(reader, state))

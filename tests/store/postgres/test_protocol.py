@@ -438,6 +438,14 @@ def test_lost_intent_is_written_again_with_its_success(open_journal: Open, postg
     assert [entry.fields["phase"] for entry in j.log()] == phases(j, "k") == ["intent", "accepted"]
 
 
+def test_lost_intent_is_not_bound_to_its_request(open_journal: Open, postgres_url: str) -> None:
+    """The failover may also have lost the step that made the request, so the next call has another one."""
+    j = open_journal()
+    j.effect("k", run=lambda: sql(postgres_url, "TRUNCATE log, map"), request="first token")
+
+    assert j.effect("k", run=lambda: 1 / 0, request="second token") == Accepted([], "run")
+
+
 @pytest.mark.parametrize("first_call", ["load", "append"])
 def test_state_from_lost_history_is_discarded(open_journal: Open, postgres_url: str, first_call: str) -> None:
     seen = []
