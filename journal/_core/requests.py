@@ -39,6 +39,7 @@ class Context(msgspec.Struct, kw_only=True):
         unrecorded: By encoded key, the `RELEASED` events whose commit failed. This handle acts as if they were stored.
         unsent: `(intent, event that ends it)` pairs to commit once the server is available, keyed by `id(pair)`.
         postponed: Other decisions whose commit failed and has to be repeated, keyed by `id(decision)`.
+        repairs: Decisions to commit whenever a remote store turns out to have lost commits.
         deliver: Returns the write that delivers an outbox entry's value to a job, at a time.
         apply_late_failure: Extends the write of a late failure, so that the jobs which wait for its effect go on.
         polling: Lets calls of `wait` share one poll of a remote store. The entry "poller" identifies the call that
@@ -57,6 +58,7 @@ class Context(msgspec.Struct, kw_only=True):
     unrecorded: dict[bytes, EffectEntry] = {}
     unsent: dict[int, tuple[EffectEntry, EffectEntry]] = {}
     postponed: dict[int, Decision] = {}
+    repairs: list[Decision] = []
     deliver: Callable[[Reader, OutboxRow, int], Write]
     apply_late_failure: Callable[[Reader, Write, EffectEntry], Write]
     polling: dict[str, Any] = {}

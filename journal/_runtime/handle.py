@@ -150,8 +150,9 @@ class Handle:
     def _release_ended_intents(self) -> None:
         """Release this handle's intents that appear to be running only because a failover lost their outcomes.
 
-        Otherwise other hosts would wait for these effects until this handle closes.
+        Otherwise other hosts would wait for these effects until this handle closes. Also commit `ctx.repairs`.
         """
+        self.ctx.postponed.update({id(decision): decision for decision in self.ctx.repairs})
         try:
             for row in _store.scan_all(self.store, _store.OPEN):
                 is_own = (

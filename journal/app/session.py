@@ -8,11 +8,12 @@ import random
 import socket
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import msgspec
 
-from journal._core.jobs import intake, schedules
+from journal._core.jobs import intake, permits, schedules
 from journal._core.jobs.options import AppContext
 from journal._core.jobs.reading import info_of
 from journal._core.requests import Steps
@@ -21,7 +22,7 @@ from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import ThreadPool, call_on_loop
-from journal._store import RESTORED_KEY, Row
+from journal._store import RESTORED_KEY, Decision, Row
 from journal.app.registry import Registry
 from journal.app.waiters import Waiters
 from journal.errors import CorruptRecordError, error_text
@@ -77,6 +78,7 @@ class Session:
             on_error=self._report_error,
             on_change=self.note_change,
         )
+        self.ctx.repairs.append(Decision(partial(permits.free_slots_of_ended_calls, self.app)))
         self.runtime = AsyncRuntime(self.handle)
         self.registry = registry
         self.version = -1

@@ -110,6 +110,7 @@ class AppContext(msgspec.Struct, kw_only=True):
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         permits: Numbers for the slots that this handle takes in limits.
+        held_permits: Those of them that calls are holding, or are about to take.
         held_functions: The counts of the functions without limits that a `RetryAfter` held at `holds_read_at`.
     """
 
@@ -126,6 +127,7 @@ class AppContext(msgspec.Struct, kw_only=True):
     limits: dict[str, Bounds] = {}
     declared: frozenset[str] = frozenset()
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
+    held_permits: set[int] = set()
     held_functions: set[bytes] = set()
     holds_read_at: float = float("-inf")
 

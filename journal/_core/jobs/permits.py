@@ -14,7 +14,7 @@ from journal._core.jobs.states import combine
 from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._job_keys import LIMITS
-from journal._store import Decision, Reader, SpaceClass, Write, prefix_end, scan_valid
+from journal._store import Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
 from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
@@ -109,6 +109,7 @@ class Permit:
                 count.take(self._job, app.ctx.store.owner, number)
                 if count.bounds.concurrency:
                     self._number = number  # Even a commit that raises may have been applied.
+                    app.held_permits.add(number)
             return combine(counts.writes())
 
         return take
@@ -135,6 +136,7 @@ class Permit:
         if not number:
             return
         app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+        app.held_permits.discard(number)
 
         def decide(reader: Reader, _: object) -> Write:
             counts = Counts(reader, now, app.limits)
@@ -178,6 +180,22 @@ class Permit:
 
         yield Decision(decide)
         app.held_functions = app.held_functions | set(wanted)
+
+
+def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Write:
+    """Free the slots that this handle appears to hold only because a failover has lost their release.
+
+    A handler's slot needs no such repair. It belongs to a claim, which the worker rescues.
+    """
+    owner = app.ctx.store.owner
+    call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
+    prefix = keys.HOLDERS + pack_u64(owner)
+    held = [row.record.count for row in scan_valid(reader, prefix, prefix_end(prefix))]
+    counts = Counts(reader, app.ctx.now(), app.limits)
+    for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
+        for permit in set(count.holders.get(owner, ())) - app.held_permits:
+            counts.release([count.key], owner, permit)
+    return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
 
 def _held_functions(reader: Reader) -> set[bytes]:

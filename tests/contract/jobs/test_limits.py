@@ -11,7 +11,9 @@ import pytest
 
 from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
 from journal._core.jobs import permits
+from journal.admin import Admin
 from tests.support.apps import DAY
+from tests.support.postgres import sql
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -449,6 +451,33 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
     finally:
         hung.open()
     wait_until(lambda: hung.count == 1)
+
+
+def test_slot_is_freed_again_if_a_failover_has_lost_its_release(cluster: Site) -> None:
+    app, url, running = cluster.deploy(wait_timeout=0), str(cluster.location), BlockingStub()
+
+    @app.step(key=lambda name: name, limit=app.limit("two", concurrency=2))
+    def fetch(name: str) -> None:
+        if name == "slow":
+            running()
+        if name == "lost":
+            sql(url, "CREATE TABLE old_log AS TABLE log; CREATE TABLE old_map AS TABLE map")
+
+    def slots_in_use() -> int:
+        app.journal._handle._on_heartbeat()
+        return Admin(app.journal).status().limits[0].running
+
+    slow = BackgroundCall(lambda: fetch("slow"))
+    try:
+        running.wait_until_entered()
+        fetch("lost")
+        sql(url, "TRUNCATE log, map; INSERT INTO log TABLE old_log; INSERT INTO map TABLE old_map")
+
+        wait_until(lambda: slots_in_use() < 2)
+        assert slots_in_use() == 1
+    finally:
+        running.open()
+    slow.result()
 
 
 def test_direct_call_does_not_overtake_a_job_that_no_worker_has_woken(site: Site) -> None:
