@@ -716,7 +716,13 @@ def fork_group(main: Callable[[], NoReturn], timeout: float, output: int) -> tup
 def _wait_for_exit(pid: int, seconds: float) -> bool:
     """Return whether a child exits in time. Do not reap it, so that its process group ID cannot be reused."""
     has_exited = True
-    if sys.platform == "linux":
+    if sys.platform == "linux" and not hasattr(os, "pidfd_open"):  # as in conda-forge's builds of Python
+        deadline = time.monotonic() + seconds
+        while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(0.001)
+    elif sys.platform == "linux":
         process = os.pidfd_open(pid)
         try:
             poll = select.poll()

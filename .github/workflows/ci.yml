@@ -35,5 +35,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run
