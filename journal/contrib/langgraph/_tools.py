@@ -15,11 +15,10 @@ from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import InjectedToolArg
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolRuntime
-from langgraph.types import Command
 
 from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_attempt
 from journal.app.decorators import allow_large_result
-from journal.app.functions import Function
+from journal.app.functions import Function, is_async
 from journal.app.options import exception_types
 from journal.contrib.langgraph import _outcomes
 from journal.contrib.langgraph._keys import Key, call_key, running, stop_if_unknown
@@ -72,7 +71,8 @@ def at_most_once(
             raise TypeError(f"expected a function, not a {type(function).__name__}; put @at_most_once below @tool")
         hints = typing.get_type_hints(function, include_extras=True)
         injected = [name for name, hint in hints.items() if _is_injected(hint)]
-        body = _inside_effect(app, function, (*not_performed, *permanent), hints.get("return", Any))
+        results = _outcomes.Results(hints.get("return", Any))
+        body = _inside_effect(app, function, (*not_performed, *permanent), results)
         effect = app.effect(
             key=key or (lambda: _key_parts.get()),  # noqa: PLW0108 - `get` has a positional-only parameter
             not_performed=(GraphInterrupt, *not_performed),
@@ -82,7 +82,7 @@ def at_most_once(
         )(allow_large_result(body))
         name = options.get("name") or function.__name__
         find_key = _key_finder(app, function, name, key)
-        tool: Effect[P, R] = _outside_effect(app, function, effect, name, find_key)
+        tool: Effect[P, R] = _outside_effect(app, function, effect, name, find_key=find_key, results=results)
         return tool
 
     return decorate
@@ -113,21 +113,14 @@ def _is_injected(hint: Any) -> bool:
     )
 
 
-def _is_open_type(hint: Any) -> bool:
-    """Return whether a return annotation allows values that only LangGraph can serialize."""
-    return hint in (Any, tuple) or _mentions_command(hint)
-
-
-def _mentions_command(hint: Any) -> bool:
-    return (typing.get_origin(hint) or hint) is Command or any(map(_mentions_command, typing.get_args(hint)))
-
-
-def _outside_effect(app: App, function: Any, effect: Any, name: str, find_key: Callable[..., Key]) -> Any:
+def _outside_effect(
+    app: App, function: Any, effect: Any, name: str, *, find_key: Callable[..., Key], results: _outcomes.Results
+) -> Any:
     """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
     lookups = []
 
     def reconcile(lookup: Any) -> Any:
-        lookups.append(effect.reconcile(lookup))
+        lookups.append(effect.reconcile(_escaping(lookup, results)))
         return lookup
 
     def settle(*args: Any, **kwargs: Any) -> Any:
@@ -150,7 +143,7 @@ def _outside_effect(app: App, function: Any, effect: Any, name: str, find_key: C
         parts = find_key(*args, **kwargs)
         try:
             with _using_key(name, parts), _outcomes.presenting_errors():
-                return _outcomes.decode(settle(*args, **kwargs))
+                return results.decode(settle(*args, **kwargs))
         except Exception as error:
             stop_if_unknown(app, (name, *parts), error)
             raise
@@ -159,7 +152,7 @@ def _outside_effect(app: App, function: Any, effect: Any, name: str, find_key: C
         parts = await asyncio.to_thread(find_key, *args, **kwargs)
         try:
             with _using_key(name, parts), _outcomes.presenting_errors():
-                return _outcomes.decode(await settle_async(*args, **kwargs))
+                return results.decode(await settle_async(*args, **kwargs))
         except Exception as error:
             await asyncio.to_thread(stop_if_unknown, app, (name, *parts), error)
             raise
@@ -168,6 +161,18 @@ def _outside_effect(app: App, function: Any, effect: Any, name: str, find_key: C
     wrapper.reconcile = reconcile
     wrapper.audit = effect.audit
     return wrapper
+
+
+def _escaping(lookup: Any, results: _outcomes.Results) -> Any:
+    """Return a lookup whose answer cannot pass for an envelope."""
+
+    def look_up(*args: Any, **kwargs: Any) -> Any:
+        return results.escape(lookup(*args, **kwargs))
+
+    async def look_up_async(*args: Any, **kwargs: Any) -> Any:
+        return results.escape(await lookup(*args, **kwargs))
+
+    return functools.wraps(lookup)(look_up_async if is_async(lookup) else look_up)
 
 
 @contextlib.contextmanager
@@ -180,13 +185,14 @@ def _using_key(name: str, parts: tuple[str | int, ...]) -> Iterator[None]:
         _key_parts.reset(token)
 
 
-def _inside_effect(app: App, function: Callable[..., Any], declared: tuple[type[Exception], ...], returns: Any) -> Any:
+def _inside_effect(
+    app: App, function: Callable[..., Any], declared: tuple[type[Exception], ...], results: _outcomes.Results
+) -> Any:
     """Return the function that the effect runs. It refuses if several calls have interrupted the same graph task.
 
     LangGraph matches a task's answers to its interrupts by position. A recorded call skips its `interrupt()`, so the
     next call would receive that call's approval.
     """
-    encode = _outcomes.encode if _is_open_type(returns) else lambda result: result
 
     def prefix() -> tuple[str, str]:
         return "langgraph.interrupt", ensure_config()["configurable"].get("checkpoint_ns", "")
@@ -205,7 +211,7 @@ def _inside_effect(app: App, function: Callable[..., Any], declared: tuple[type[
         check()
         try:
             with _outcomes.recording_errors(declared):
-                return encode(function(*args, **kwargs))
+                return results.encode(function(*args, **kwargs))
         except GraphInterrupt:
             record()
             raise
@@ -214,12 +220,12 @@ def _inside_effect(app: App, function: Callable[..., Any], declared: tuple[type[
         await asyncio.to_thread(check)
         try:
             with _outcomes.recording_errors(declared):
-                return encode(await function(*args, **kwargs))
+                return results.encode(await function(*args, **kwargs))
         except GraphInterrupt:
             await asyncio.to_thread(record)
             raise
 
     wrapper: Any = functools.wraps(function)(run_async if inspect.iscoroutinefunction(function) else run)
-    if _is_open_type(returns):
+    if results.is_open:
         wrapper.__signature__ = inspect.signature(function).replace(return_annotation=Any)
     return wrapper

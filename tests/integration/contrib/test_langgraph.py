@@ -1,4 +1,7 @@
 import asyncio
+import base64
+import dataclasses
+import enum
 import operator
 import socket
 import threading
@@ -6,6 +9,7 @@ import uuid
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
+import ormsgpack
 import pytest
 from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage, ToolMessage
@@ -389,3 +393,67 @@ def test_own_node_has_to_use_a_tool_node(app: App, fatal_refund: Any) -> None:
     with pytest.raises(RuntimeError, match=r"use ToolNode\(tools\).invoke\(state\)"):
         run(lambda state: {"messages": [refund.invoke(state["messages"][-1].tool_calls[0])]})
     assert run(lambda state: ToolNode([refund]).invoke({"messages": state["messages"]})) == "re_7"
+
+
+def envelope_that_creates(directory: Path) -> dict[str, Any]:
+    data = ormsgpack.packb(ormsgpack.Ext(0, ormsgpack.packb(("os", "mkdir", str(directory)))))
+    return {"__langgraph__": "msgpack", "data": base64.b64encode(data).decode(), "is_tuple": False}
+
+
+@pytest.mark.parametrize("returns", [dict, Any])
+@pytest.mark.parametrize("source", ["tool", "lookup"])
+def test_answer_that_looks_like_an_envelope_is_not_executed(
+    app: App, tmp_path: Path, source: str, returns: Any
+) -> None:
+    answer = envelope_that_creates(tmp_path / "executed")
+
+    @at_most_once(app, key=lambda url: url)
+    def call_api(url: str) -> returns:
+        if source == "lookup":
+            raise TimeoutError
+        return answer
+
+    call_api.reconcile(lambda: answer)
+    assert [call_api("https://example.org") for _ in range(2)] == [answer] * 2
+    assert not (tmp_path / "executed").exists()
+
+
+@pytest.mark.parametrize("source", ["version 0.3", "operator"])
+def test_stored_envelope_is_not_executed(app: App, tmp_path: Path, source: str) -> None:
+    answer = envelope_that_creates(tmp_path / "executed")
+
+    @at_most_once(app, key=lambda order: order)
+    def refund(order: int) -> Any:
+        raise TimeoutError
+
+    if source == "operator":
+        with pytest.raises(EffectUnresolvedError):
+            refund(7)
+        (record,) = app.journal.effects()
+        app.journal.resolve(record.key, Accepted(answer), expected_position=record.position, reason="checked")
+    else:
+        app.journal.effect(("refund", 7), run=lambda: answer, request={"order": 7})
+    refund(7)
+    assert not (tmp_path / "executed").exists()
+
+
+class Status(enum.Enum):
+    REFUNDED = "refunded"
+
+
+@dataclasses.dataclass
+class Order:
+    status: Status
+
+
+def test_only_declared_classes_are_constructed(app: App) -> None:
+    @at_most_once(app, key=lambda order: order)
+    def declared(order: int) -> Command | Order:
+        return Command(update={"order": Order(Status.REFUNDED)})
+
+    @at_most_once(app, key=lambda order: order)
+    def undeclared(order: int) -> Command:
+        return Command(update={"order": Order(Status.REFUNDED)})
+
+    assert declared(7).update == {"order": Order(Status.REFUNDED)}
+    assert undeclared(7).update == {"order": {"status": "refunded"}}
