@@ -18,9 +18,12 @@ class JournalConfig(AppConfig):
     def ready(self) -> None:
         """Check `settings.JOURNAL`, and import each installed application's `jobs` module to declare its handlers.
 
-        Django calls this at startup.
+        Django calls this at startup. If the project uses `JournalBackend`, the `tasks` modules are imported too.
         """
         get_app()
         autodiscover_modules("jobs")
         if django.VERSION >= (6,):
-            importlib.import_module("django.tasks").task_backends.all()  # A `JournalBackend` declares its handlers.
+            backends = importlib.import_module("django.tasks").task_backends.all()  # Ours declare their handlers.
+            tasks = importlib.import_module("journal.contrib.django.tasks")
+            if any(isinstance(backend, tasks.JournalBackend) for backend in backends):
+                tasks.load_tasks()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import json
+import sys
 import threading
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -14,7 +15,7 @@ import msgspec
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
-from django.utils.module_loading import import_string
+from django.utils.module_loading import autodiscover_modules
 
 from journal import Handler, JobInfo, JobNotFoundError, JournalError, NotPerformed
 from journal.admin import Admin, JobDetail
@@ -36,7 +37,7 @@ except ModuleNotFoundError as error:
 __all__ = ["JournalBackend"]
 
 _RAISED: Final = "__task_error__"
-"""The dictionary key under which a task's exception is stored. Any other result is the task's return value."""
+"""The dictionary key under which a task's exception is stored. A return value that has this key is wrapped."""
 _declaring: Final = threading.Lock()
 
 
@@ -53,11 +54,24 @@ class _Call(msgspec.Struct, frozen=True):
     is_repeatable: bool
 
 
+class _TaskError(TaskError):
+    """Unlike Django's class, this does not import the module that a stored path names."""
+
+    @property
+    def exception_class(self) -> type[BaseException]:
+        found = _find_loaded(self.exception_class_path)
+        if not (isinstance(found, type) and issubclass(found, BaseException)):
+            raise ValueError(f"{self.exception_class_path!r} is not a loaded exception class; import its module first")  # noqa: TRY004 - as in Django
+        return found
+
+
 class JournalBackend(BaseTaskBackend):
     """A backend for Django's Tasks framework that runs each task at most once, as a job in the journal.
 
     Name this class as the `BACKEND` in `settings.TASKS`, and run the tasks with `manage.py journal_worker`. A task is
     enqueued only if the current transaction commits.
+
+    Define each task in the `tasks` module of an installed application, or in a module that it imports.
 
     A task that raises is `FAILED` and is not retried. If a crash interrupts a task, its job is parked, and the task is
     `FAILED` until an operator decides with `journal resolve`.
@@ -103,10 +117,10 @@ class JournalBackend(BaseTaskBackend):
 
         Raises:
             TypeError: An argument is not JSON.
-            InvalidTask: A worker could not import the task.
+            InvalidTask: A worker would not find the task.
         """
         self.validate_task(task)
-        if _import_task(task.module_path).func is not task.func:
+        if _find_task(task.module_path).func is not task.func:
             raise InvalidTask(f"{task.module_path!r} is another task than the one to enqueue; give each its own name")
         run_after = task.run_after
         if run_after is not None and timezone.is_naive(run_after):
@@ -148,7 +162,7 @@ def _declare_handler(name: str) -> Handler[_Call, Any, None]:
 
     @app.handler(name=name, priority=lambda call: call.priority, labels=lambda call: {"task": call.task})
     def handle(call: _Call) -> None:
-        _import_task(call.task)  # Outside the effect, a worker with older code only delays the task.
+        _find_task(call.task)  # Outside the effect, a worker with older code only delays the task.
         effects[call.is_repeatable](app.current_job())
 
     return handle
@@ -175,6 +189,8 @@ def _run(job: JobInfo) -> Any:
     signals.task_started.send_robust(sender, task_result=result)
     try:
         outcome = _to_json(task.call(*context, *result.args, **result.kwargs))
+        if isinstance(outcome, dict) and _RAISED in outcome:
+            outcome = {_RAISED: None, "value": outcome}
     except (Exception, SystemExit) as error:  # noqa: BLE001 - recorded
         session = get_app()._sessions.get()  # noqa: SLF001 - private to users
         path = f"{type(error).__module__}.{type(error).__qualname__}"
@@ -187,11 +203,25 @@ def _run(job: JobInfo) -> Any:
     return outcome
 
 
-def _import_task(path: str) -> Task:
-    try:
-        task = import_string(path)
-    except ImportError as error:
-        raise InvalidTask(f"cannot import the task {path!r}: {error}") from error
+@functools.cache
+def load_tasks() -> frozenset[str]:
+    """Import each installed application's `tasks` module. Return the modules that a worker has after its start."""
+    autodiscover_modules("tasks")
+    return frozenset(sys.modules)
+
+
+def _find_loaded(path: str) -> Any:
+    """Return the object at a dotted path, or `None`. The path is stored data, so nothing is imported or called."""
+    module, _, name = path.rpartition(".")
+    return getattr(sys.modules.get(module), "__dict__", {}).get(name)
+
+
+def _find_task(path: str) -> Task:
+    if path.rpartition(".")[0] not in load_tasks():
+        raise InvalidTask(
+            f"the task {path!r} is not registered; import its module in the tasks.py of an installed application"
+        )
+    task = _find_loaded(path)
     if not isinstance(task, Task):
         raise InvalidTask(f"{path!r} is not a task; put @task above the function's other decorators")
     return task
@@ -224,7 +254,7 @@ def _read_result(job: JobInfo) -> TaskResult:
         raise TaskResultDoesNotExist(job.id)
     call = msgspec.convert(detail.operation, _Call)
     task = dataclasses.replace(
-        _import_task(call.task),
+        _find_task(call.task),
         backend=call.backend,
         queue_name=call.queue,
         priority=call.priority,
@@ -256,9 +286,12 @@ def _with_status(result: TaskResult, detail: JobDetail) -> TaskResult:
 
 
 def _finished(result: TaskResult, outcome: Any, at: datetime) -> TaskResult:
-    if isinstance(outcome, dict) and _RAISED in outcome:
-        errors = [TaskError(**outcome[_RAISED])]
-        return dataclasses.replace(result, status=TaskResultStatus.FAILED, finished_at=at, errors=errors)
+    match outcome:
+        case {"__task_error__": {"exception_class_path": str(path), "traceback": str(traceback)}}:
+            errors = [_TaskError(exception_class_path=path, traceback=traceback)]
+            return dataclasses.replace(result, status=TaskResultStatus.FAILED, finished_at=at, errors=errors)
+        case {"__task_error__": None, "value": value}:
+            outcome = value
     result = dataclasses.replace(result, status=TaskResultStatus.SUCCESSFUL, finished_at=at)
     object.__setattr__(result, "_return_value", outcome)  # Django's own backends set it in the same way.
     return result

@@ -215,6 +215,44 @@ assert list(app.jobs()) == []
 """)
 
 
+PLANTED = 'open("imported", "w").close()\nfrom django.tasks import task\n@task\ndef wipe(): ...'
+
+
+def test_module_that_a_stored_job_names_is_not_imported() -> None:
+    django_project.write({"shop/planted.py": PLANTED})
+    run("""
+call = {"task": "shop.planted.wipe", "args": [], "kwargs": {}, "backend": "default", "queue": "default"}
+call |= {"priority": 0, "run_after": None, "is_repeatable": False}
+default_task_backend._handlers["default"].submit(call, id="1")
+assert app.recover().completed == 0
+assert raises(InvalidTask, default_task_backend.get_result, "1")
+""")
+    assert not Path("imported").exists()
+
+
+@needs_signals
+def test_module_that_a_stored_error_names_is_not_imported() -> None:
+    django_project.write({"shop/planted.py": PLANTED})
+    run('mail.enqueue(); os.environ["DIE"] = "1"; app.recover()', status=-9)
+    run("""
+app.recover()
+(job,) = app.jobs()
+outcome = {"__task_error__": {"exception_class_path": "shop.planted.Error", "traceback": ""}}
+journal.admin.Admin(app.journal).resolve(job.key, journal.Accepted(outcome), actor="test", reason="test")
+assert raises(ValueError, lambda: mail.get_result(job.id).errors[0].exception_class)
+""")
+    assert not Path("imported").exists()
+
+
+def test_task_is_refused_unless_its_module_is_imported_at_startup() -> None:
+    django_project.write({"shop/planted.py": PLANTED})
+    enqueue = "from shop.planted import wipe; wipe.enqueue()"
+    assert "import its module in the tasks.py" in run(enqueue, status=1)
+    django_project.write({"shop/tasks.py": TASKS + "import shop.planted"})
+    run(enqueue)
+    assert "1 completed" in django_project.run(django_6_python(), "manage.py", "journal_worker", "--once")
+
+
 def test_worker_without_the_task_leaves_it_for_newer_code() -> None:
     run("""
 import shop.tasks
