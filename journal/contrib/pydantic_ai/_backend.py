@@ -99,7 +99,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         arguments = _to_json(params.tool_args, fallback=str)
         proof = await self._tool(self.runs().next_key(ctx, params.name), body, params, arguments)
         is_encoded = isinstance(proof, dict) and _ENCODED in proof
-        return proof[_ENCODED] if is_encoded else {"kind": "tool_return", "result": proof}
+        return proof[_ENCODED] if is_encoded else _as_outcome(proof)
 
     async def step(self, ctx: RunContext[Any], name: str, body: Body) -> Any:
         """Record the result of `body` as a run's next step with this name."""
@@ -148,7 +148,20 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         answer = await asyncio.to_thread(lookup, call.ctx, **call.tool_args)
         if inspect.isawaitable(answer):
             answer = await answer
-        return Found(_to_json(answer.proof)) if isinstance(answer, Found) else _to_json(answer)
+        return Found(_to_proof(answer.proof)) if isinstance(answer, Found) else _to_proof(answer)
+
+
+def _to_proof(answer: Any) -> Any:
+    """Return the answer of a lookup as JSON that cannot pass for an encoded outcome."""
+    proof = _to_json(answer)
+    if isinstance(proof, dict) and _ENCODED in proof:
+        return {_ENCODED: _as_outcome(proof)}
+    return proof
+
+
+def _as_outcome(value: Any) -> dict[str, Any]:
+    """Encode plain JSON as a tool's outcome, so that no part of it becomes a `ToolReturn` or a URL to download."""
+    return {"kind": "tool_content_result", "result": value, "content_file_digests": []}
 
 
 async def _ask_model(body: Body, *, may_reject: bool) -> Any:
