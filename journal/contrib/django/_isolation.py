@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 import threading
+import traceback
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +23,8 @@ class _Temporary(str):
 
 
 _TEMPORARY: Final = _Temporary(":memory:")
+_PYTEST_HOOKS: Final = ("pytest_load_initial_conftests", "pytest_cmdline_main")
+"""The hooks within which pytest sets up Django, and collects and runs tests."""
 
 
 class ProjectApp(App):
@@ -40,6 +43,8 @@ class ProjectApp(App):
                     self._sessions.close()
                     self._configure(*(self._real if self._location is _TEMPORARY else (_TEMPORARY, 1, self._options)))
                     _empty_after_each_test(self)
+                    if self._location is _TEMPORARY:
+                        self._new_log().emit("warning", "test_mode_entered", location=str(_TEMPORARY))
 
     def _needs_switch(self) -> bool:
         return self._location is (self._real[0] if is_testing() else _TEMPORARY)
@@ -77,7 +82,17 @@ def is_testing() -> bool:
     if hasattr(getattr(utils, "_TestState", None), "saved_data"):
         return True
     # Applications and test modules are imported before that.
-    return "pytest_django.plugin" in sys.modules or _is_test_command()
+    return _is_test_command() or ("pytest_django.plugin" in sys.modules and _is_pytest_running())
+
+
+def _is_pytest_running() -> bool:
+    """Return whether this process runs pytest. Production code may import it, or inherit its environment variables."""
+    program = Path(sys.argv[0])
+    if program.stem == "pytest" or program.parts[-2:] == ("pytest", "__main__.py"):
+        return True
+    # Editors and pytest-xdist start it from their own programs.
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)  # noqa: SLF001 - documented
+    return any(each.f_code.co_name in _PYTEST_HOOKS for each, _ in traceback.walk_stack(frame))
 
 
 def _is_test_command() -> bool:

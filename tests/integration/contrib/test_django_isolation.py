@@ -107,6 +107,7 @@ RUNNERS = {
     "manage.py": ["manage.py", "test", "shop.tests"],
     "parallel": ["manage.py", "test", "shop.tests", "--parallel", "2"],
     "pytest": ["-m", "pytest", "-p", "pytest_django.plugin", "shop/tests.py", "test_functions.py"],
+    "editor": ["-c", "import pytest; raise SystemExit(pytest.main(['-p', 'pytest_django.plugin', 'shop/tests.py']))"],
 }
 
 
@@ -138,3 +139,20 @@ def test_open_app_leaves_the_real_journal_only_while_tests_run() -> None:
     run(sys.executable, "-c", OWN_RUNNER)
     with journal.open("shop.journal") as real:
         assert [operation.op_id for operation in real.read()] == ["after the tests"]
+
+
+def test_importing_pytest_django_does_not_replace_the_real_journal() -> None:
+    program = """
+import django, pytest_django.asserts
+django.setup()
+from shop.jobs import fulfil
+fulfil.submit((1, "real"), id="1")
+"""
+    run(sys.executable, "-c", program)
+    with journal.open("shop.journal") as real:
+        assert [operation.op_id for operation in real.read()] == ["1"]
+
+
+def test_switch_to_memory_is_logged_once() -> None:
+    log_to_stdout = "import logging, sys; logging.basicConfig(stream=sys.stdout)"
+    assert run(sys.executable, "-c", log_to_stdout + OWN_RUNNER).count("test_mode_entered") == 1
