@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import sys
 import typing
 from collections.abc import Iterator
 from enum import Enum
@@ -14,8 +15,9 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import GraphBubbleUp
 from langgraph.types import Command
 
-from journal import Found, errors
+from journal import Found, NotPerformed, errors
 from journal._codec.types import class_of, field_types
+from journal._runtime.singleflight import current_scope
 
 _SERIALIZED: Final = "__langgraph__"
 """The dictionary key that marks an envelope around a result."""
@@ -26,7 +28,7 @@ class ReportedToolError(Exception):
 
 
 class ToolOutcomeUnknownError(Exception):
-    """Replaces a `ToolException` that was raised because an answer was lost."""
+    """Replaces a `ToolException` that was raised although the tool may have acted."""
 
 
 # A `ToolNode` passes a `GraphBubbleUp` on, even with `handle_tool_errors`. A model would call the tool again.
@@ -117,13 +119,20 @@ def _collect_classes(hint: Any, classes: set[type]) -> None:
 
 @contextlib.contextmanager
 def recording_errors(declared: tuple[type[Exception], ...]) -> Iterator[None]:
-    """Classify a `ToolException` from the tool's function, unless it is one of the `declared` types."""
+    """Classify a `ToolException` from the tool's function, unless it is one of the `declared` types.
+
+    It is the tool's own refusal only if no helper has acted, and it does not replace an undeclared exception.
+    """
+    callers_error = sys.exception()
     try:
         yield
     except ToolException as error:
         if isinstance(error, declared):
             raise
-        if isinstance(error.__cause__ or error.__context__, TimeoutError | ConnectionResetError | BrokenPipeError):
+        cause = error.__cause__ or error.__context__
+        is_refusal = cause in (None, callers_error) or isinstance(cause, (NotPerformed, *declared))
+        scope = current_scope.get()
+        if not is_refusal or (scope and scope.attempt and scope.attempt.has_acted):
             raise ToolOutcomeUnknownError(*error.args) from error
         raise ReportedToolError(*error.args) from error
 

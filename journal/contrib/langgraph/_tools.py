@@ -69,6 +69,7 @@ def at_most_once(
     def decorate(function: Callable[P, R]) -> Effect[P, R]:
         if hasattr(function, "invoke"):
             raise TypeError(f"expected a function, not a {type(function).__name__}; put @at_most_once below @tool")
+        declared = Function(function, options.get("name"), app._codec)  # noqa: SLF001 - private to users
         hints = typing.get_type_hints(function, include_extras=True)
         injected = [name for name, hint in hints.items() if _is_injected(hint)]
         results = _outcomes.Results(hints.get("return", Any))
@@ -80,19 +81,17 @@ def at_most_once(
             exclude=[*excluded, *injected],
             **options,
         )(allow_large_result(body))
-        name = options.get("name") or function.__name__
-        find_key = _key_finder(app, function, name, key)
-        tool: Effect[P, R] = _outside_effect(app, function, effect, name, find_key=find_key, results=results)
+        find_key = _key_finder(app, declared, key)
+        tool: Effect[P, R] = _outside_effect(app, function, effect, declared.name, find_key=find_key, results=results)
         return tool
 
     return decorate
 
 
-def _key_finder(app: App, function: Any, name: str, key: Callable[..., Any] | None) -> Callable[..., Key]:
+def _key_finder(app: App, declared: Function, key: Callable[..., Any] | None) -> Callable[..., Key]:
     """Return a function of a call's arguments that returns the parts of the effect's key that follow its name."""
     if key is None:
-        return lambda *_args, **_kwargs: call_key(app, name)
-    declared = Function(function, name, app._codec)  # noqa: SLF001 - private to users
+        return lambda *_args, **_kwargs: call_key(app, declared.name)
     names = declared.names_taken_by(key, "key")
 
     def find_key(*args: Any, **kwargs: Any) -> Key:
@@ -157,7 +156,7 @@ def _outside_effect(
             await asyncio.to_thread(stop_if_unknown, app, (name, *parts), error)
             raise
 
-    wrapper: Any = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+    wrapper: Any = functools.wraps(function)(call_async if is_async(function) else call)
     wrapper.reconcile = reconcile
     wrapper.audit = effect.audit
     return wrapper
@@ -225,7 +224,7 @@ def _inside_effect(
             await asyncio.to_thread(record)
             raise
 
-    wrapper: Any = functools.wraps(function)(run_async if inspect.iscoroutinefunction(function) else run)
+    wrapper: Any = functools.wraps(function)(run_async if is_async(function) else run)
     if results.is_open:
         wrapper.__signature__ = inspect.signature(function).replace(return_annotation=Any)
     return wrapper

@@ -9,6 +9,7 @@ import uuid
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
+import httpx
 import ormsgpack
 import pytest
 from langchain_core.language_models import GenericFakeChatModel
@@ -22,6 +23,7 @@ from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condi
 from langgraph.types import Command, Send, interrupt
 
 from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed, current_attempt
+from journal.contrib import http
 from journal.contrib.langgraph import at_most_once
 from journal.testing.processes import run_in_child
 from tests.support.platforms import needs_fork
@@ -457,3 +459,40 @@ def test_only_declared_classes_are_constructed(app: App) -> None:
 
     assert declared(7).update == {"order": Order(Status.REFUNDED)}
     assert undeclared(7).update == {"order": {"status": "refunded"}}
+
+
+@pytest.mark.parametrize("permanent, raised", [((), EffectUnresolvedError), (httpx.ReadTimeout, ToolException)])
+def test_tool_exception_that_replaces_an_error_is_final_only_if_that_is_declared(
+    app: App, permanent: Any, raised: type[Exception]
+) -> None:
+    @at_most_once(app, key=lambda order: order, permanent=permanent)
+    def refund(order: int) -> str:
+        raise ToolException("try again") from httpx.ReadTimeout("no answer")
+
+    with pytest.raises(raised):
+        refund(7)
+
+
+def test_tool_exception_after_a_successful_request_stops_the_graph(app: App) -> None:
+    @at_most_once(app, key=lambda order: order)
+    def refund(order: int) -> str:
+        with httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200))) as client:
+            http.send(client, client.build_request("POST", "https://example.org"))
+        raise ToolException("the answer has no ID")
+
+    with pytest.raises(EffectUnresolvedError):
+        refund(7)
+
+
+def test_generator_is_refused(app: App) -> None:
+    with pytest.raises(TypeError, match="generator"):
+
+        @at_most_once(app)
+        def refund(order: int) -> Any:
+            yield "refunded"
+
+
+def test_plain_function_is_recorded_in_an_async_graph(app: App, bank: Path, fatal_refund: Any) -> None:
+    graph = tools_only(tool(at_most_once(app)(fatal_refund)))
+    invoke(graph, request(7), is_async=True)
+    assert (travel_back(graph).content, bank.read_text().split()) == ("re_7", ["re_7"])
