@@ -450,7 +450,7 @@ class Order:
 
 def test_only_declared_classes_are_constructed(app: App) -> None:
     @at_most_once(app, key=lambda order: order)
-    def declared(order: int) -> Command | Order:
+    def declared(order: int) -> Annotated[Command, Order]:
         return Command(update={"order": Order(Status.REFUNDED)})
 
     @at_most_once(app, key=lambda order: order)
