@@ -53,6 +53,8 @@ _COMMIT_EVENTS: Final = {
 _WARNING_PHASES: Final = {"uncertain", "failed", "released", "late"}
 _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "handler")
 """Fields compared for every line that refers to a position."""
+_OPERATION_FIELDS: Final = ("stream", "sequence", "op_id", "actor")
+"""Fields that the line of an operation must have, unless they are `None`."""
 _JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
 _RECORD_FIELDS: Final = (
     *_JOB_FIELDS,
@@ -125,8 +127,8 @@ def audit(
     With `--app` and `--since`, each `@effect.audit` function lists what its provider has done. The command reports
     effects that are missing there, duplicated, unknown to the journal, or found although they are uncertain or failed.
 
-    With `PATH` and log files, every log line must match its journal record. Every effect or job record in the range
-    that the logs cover must have a log line. If the logs have no info events, only warnings are required.
+    With `PATH` and log files, every log line must match its journal record. Every record between the first and the
+    last line must have a log line. If the logs have no info events, only warnings are required.
 
     Exits with 1 if there are differences.
     """
@@ -187,8 +189,10 @@ def _audit_logs(path: Path | str, logs: list[Path], as_json: bool) -> None:
         if not lines:
             advice = "pass the logs of the service that uses it, written at level info or warning"
             common.fail(f"the logs have no events for journal {j.journal_id}; {advice}")
-        found = False
-        with progress("comparing", max(lines) - min(lines) + 1, hidden=as_json) as on_progress:
+        found, first, last = False, min(lines), max(lines)
+        if not as_json and (first > 1 or last < j.head()):
+            common.warn(f"the logs cover only positions {first} to {last} of {j.head()}; the others are not checked")
+        with progress("comparing", last - first + 1, hidden=as_json) as on_progress:
             for discrepancy in discrepancies(j, lines, on_progress):
                 found = True
                 if as_json:
@@ -222,11 +226,8 @@ def discrepancies(
             if problem:
                 yield Discrepancy(entry.position, problem, line.path, line.number)
         is_warning = fields.get("phase") in _WARNING_PHASES or (fields.get("error") and not fields.get("is_due"))
-        needs_line = ("phase" in fields or "status" in fields) and (has_info or is_warning)
-        if needs_line and all(line.event != expected for line in matching):
-            yield Discrepancy(
-                entry.position, f"missing log line {expected} for {fields.get('op_id') or key_text(fields['key'])}"
-            )
+        if expected and (has_info or is_warning) and all(line.event != expected for line in matching):
+            yield Discrepancy(entry.position, f"missing log line {expected} for {_subject_of(entry)}")
     for position in sorted(position for position in lines if not 1 <= position <= head):
         for line in lines[position]:
             yield Discrepancy(position, f"no such record; the journal ends at position {head}", line.path, line.number)
@@ -237,6 +238,13 @@ def _event_of(entry: LogEntry) -> str | None:
     if entry.kind in APP_KINDS:
         return app_event(entry.kind, fields)[1]
     return EVENTS.get(fields.get("phase", entry.kind))
+
+
+def _subject_of(entry: LogEntry) -> str:
+    fields = entry.fields
+    if "op_id" not in fields and fields.get("key") is not None:
+        return key_text(fields["key"])
+    return str(fields.get("op_id") or fields.get("stream") or entry.kind)
 
 
 def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
@@ -253,8 +261,9 @@ def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
     if "through" in fields:
         fields["floor"] = fields["through"]
     for name in _RECORD_FIELDS if line.event else _IDENTITY_FIELDS:
-        if name in line.fields and name in fields and line.fields[name] != fields[name]:
-            return f"the log has {name} {line.fields[name]!r}, but the journal has {fields[name]!r}"
+        is_required = line.event == EVENTS["operation"] and name in _OPERATION_FIELDS
+        if name in fields and (is_required or name in line.fields) and line.fields.get(name) != fields[name]:
+            return f"the log has {name} {line.fields.get(name)!r}, but the journal has {fields[name]!r}"
     return ""
 
 

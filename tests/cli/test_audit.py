@@ -211,6 +211,57 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
     assert undetected == []
 
 
+@pytest.mark.slow
+def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log.jsonl"
+    with journal.open(path, logger=json_logger(log)) as j:
+        write_every_record_kind(j)
+    mailer = Mailer(path, logger=json_logger(log))
+    mailer.run("b", "mail:bob", "wait:approval").deliver("approval")
+    mailer.recover(60)
+    mailer.app.close()
+    lines = [line for line in log.read_text().splitlines(keepends=True) if '"kind"' in line]
+
+    for removed in lines[1:-1]:
+        log.write_text("".join(line for line in lines if line != removed))
+        assert [found["position"] for found in run_json("audit", path, log)] == [json.loads(removed)["position"]]
+
+
+@pytest.fixture
+def orders(tmp_path: Path) -> tuple[Path, Path]:
+    log = tmp_path / "log.jsonl"
+    with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
+        for op_id in "abc":
+            j.append("orders", 1, op_id=op_id, actor="ann")
+    return tmp_path / "journal", log
+
+
+@pytest.mark.parametrize(
+    "edit, problem",
+    [
+        (lambda line: "", "missing log line operation_committed for b"),
+        (lambda line: line + line.replace('"b"', '"x"'), "the log has op_id 'x', but the journal has 'b'"),
+        (lambda line: line.replace('"ann"', '"bob"'), "the log has actor 'bob', but the journal has 'ann'"),
+        (lambda line: line.replace('"actor"', '"other"'), "the log has actor None, but the journal has 'ann'"),
+    ],
+    ids=["removed", "added", "changed", "field removed"],
+)
+def test_edited_line_of_an_operation_is_reported(orders: tuple[Path, Path], edit: Any, problem: str) -> None:
+    path, log = orders
+    first, second, third = log.read_text().splitlines(keepends=True)
+    log.write_text(first + edit(second) + third)
+
+    assert [(found["position"], found["problem"]) for found in run_json("audit", path, log)] == [(2, problem)]
+
+
+def test_log_without_its_first_line_is_reported_as_partial(orders: tuple[Path, Path]) -> None:
+    path, log = orders
+    assert run("audit", path, log).stderr == ""
+    log.write_text(log.read_text().partition("\n")[2])
+
+    assert "cover only positions 2 to 3 of 3" in run("audit", path, log).stderr
+
+
 @pytest.mark.parametrize("depth", [500, 990, 3_000])
 def test_deeply_nested_line_is_ignored(path: Path, tmp_path: Path, depth: int) -> None:
     (tmp_path / "log").write_text('{"a":' + "[" * depth + "]" * depth + "}\n" + log_line(path, 3))
