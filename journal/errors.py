@@ -25,6 +25,7 @@ A `UUID` is treated as its string form.
 E = TypeVar("E", bound=BaseException)
 
 _MISUSE: Final = "_journal_misuse"
+_UNSENT: Final = "_journal_unsent"
 _ESCAPED_AT: Final = "_journal_escaped_at"
 _LIBRARY_DIRECTORY: Final = __file__.removesuffix("errors.py")
 _CHAINED_ERRORS_MAX: Final = 20
@@ -870,6 +871,17 @@ def mark_misuse(error: E) -> E:
 def is_misuse(error: BaseException) -> bool:
     """Return whether an exception was marked as a wrong use of this library, which a retry cannot fix."""
     return _MISUSE in vars(error)
+
+
+def mark_unsent(error: E) -> E:
+    """Mark an exception as a misuse that was found before an effect sent anything, and return it."""
+    vars(error)[_UNSENT] = True
+    return mark_misuse(error)
+
+
+def is_not_performed(error: BaseException) -> bool:
+    """Return whether an exception from an effect's function proves that the attempt did nothing."""
+    return (isinstance(error, NotPerformed) or _UNSENT in vars(error)) and not is_nested(error)
 
 
 def mark_escaped(error: E) -> E:

@@ -53,7 +53,7 @@ def recover(
     cursor = check_int(from_cursor, "from_cursor")
     check_int(concurrency, "concurrency", 1)
     stream = None if stream is None else check_stream(stream)
-    check_function(intents, "intents", ("committed",), ctx.is_async)
+    check_function(intents, "intents", ("committed",), ctx.is_async, may_yield=True)
     policies = {"on_unresolved": on_unresolved, "on_uncertain": on_uncertain}
     for name, policy in policies.items():
         if not isinstance(policy, str):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
 from typing import Any, Final
@@ -14,6 +14,9 @@ from journal._codec.keys import check_name
 from journal._limits import REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import NotPerformed
 from recovery.retry import Duration, to_seconds
+
+_YIELDS: Final = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+_AWAIT_ADVICE: Final = "await it in an async def, also in any decorator (a Journal needs journal.open_async for that)"
 
 
 def check_stream(stream: Any) -> str:
@@ -65,7 +68,9 @@ def check_iterable(items: Any, name: str) -> Iterable[Any]:
     return items
 
 
-def check_function(function: Any, name: str, arguments: tuple[str, ...] = (), is_async: bool = False) -> None:
+def check_function(
+    function: Any, name: str, arguments: tuple[str, ...] = (), is_async: bool = False, *, may_yield: bool = False
+) -> None:
     """Check that a callback accepts the named positional arguments, and is a coroutine function only if `is_async`.
 
     `reconcile` is first called after a crash, which is too late to find a wrong signature.
@@ -81,7 +86,7 @@ def check_function(function: Any, name: str, arguments: tuple[str, ...] = (), is
         code = target.__code__
         missing = code.co_argcount - given
         fits = (not missing or 0 < missing <= len(target.__defaults__ or ())) and not code.co_kwonlyargcount
-        if fits and (is_async or not code.co_flags & inspect.CO_COROUTINE):
+        if fits and (is_async or not code.co_flags & inspect.CO_COROUTINE) and not code.co_flags & _YIELDS:
             return
     if not callable(function):
         raise TypeError(f"{name} must be a function, not {type(function).__name__}")
@@ -90,6 +95,8 @@ def check_function(function: Any, name: str, arguments: tuple[str, ...] = (), is
             f"{name} is a coroutine function and would never be awaited; pass a plain function "
             "(effects, steps and recovery accept coroutine functions with journal.open_async)"
         )
+    if not may_yield:
+        check_not_generator(function, name)
     try:
         inspect.signature(function, follow_wrapped=False).bind(*arguments)
     except (TypeError, ValueError) as error:
@@ -109,12 +116,51 @@ def is_coroutine_function(function: Any) -> bool:
     return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
 
 
+def check_not_generator(function: Any, name: str) -> None:
+    """Check that a call of `function` runs its body, which that of a generator function does not."""
+    target = function_of(function)
+    if inspect.isgeneratorfunction(target) or inspect.isasyncgenfunction(target):
+        raise TypeError(f"{name} is a generator function; return a value instead of yielding it")
+
+
+def function_of(function: Any) -> Any:
+    """Return the function behind a partial or a callable object. Return any other function unchanged."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    if hasattr(function, "__code__") or hasattr(function, "__wrapped__"):
+        return function
+    return type(function).__call__
+
+
+def wrapped_by(function: Any) -> Iterator[Any]:
+    """Yield the functions that `function` wraps with `functools.wraps`, from the outside in."""
+    while function := getattr(function_of(function), "__wrapped__", None):
+        yield function_of(function)
+
+
+def has_skipped_body(function: Any, value: Any) -> bool:
+    """Return whether `value` proves that the wrapper `function` has not started the function that it wraps.
+
+    Another function's coroutine or generator proves nothing, because the body may have acted before it returned that.
+    """
+    kind = type(value)
+    if kind is CoroutineType and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
+        code = value.cr_code
+    elif kind is GeneratorType and inspect.getgeneratorstate(value) == inspect.GEN_CREATED:
+        code = value.gi_code
+    elif kind is AsyncGeneratorType and not is_coroutine_function(function):  # Only async code could have started it.
+        code = value.ag_code
+    else:
+        return False
+    return any(getattr(inner, "__code__", None) is code for inner in wrapped_by(function))
+
+
 def describe_mistake(name: str, value: Any) -> str | None:
     """Return advice if callback `name` returned `value` by a common mistake, or `None`. Close a returned coroutine."""
     kind = type(value)  # isinstance() would run the code of a proxy object
     if kind is CoroutineType:
         value.close()
-        return f"{name} returned a coroutine that was never awaited; await it in an async def, with journal.open_async"
+        return f"{name} returned a coroutine that was never awaited; {_AWAIT_ADVICE}"
     if kind in (GeneratorType, AsyncGeneratorType):
         return f"{name} returned a generator; return a value instead of yielding it"
     if issubclass(kind, NotPerformed) or value is NotPerformed:

@@ -23,7 +23,7 @@ from journal._core.jobs.replay import QUIET_SECONDS, Turn
 from journal._core.jobs.step_calls import JobStep
 from journal._core.jobs.supervisors import RunTimeoutError
 from journal._core.requests import Context, Log, Steps
-from journal._core.validation import check_function
+from journal._core.validation import check_function, wrapped_by
 from journal._limits import VALUE_BYTES_MAX
 from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
@@ -181,8 +181,15 @@ class StepDefinition:
             return ctx
         return replace(ctx, redact=_SecretMask([arguments[name] for name in self._excluded], ctx.redact))
 
-    def _warn_if_blocking(self) -> Steps[None]:
+    def _check_caller(self) -> Steps[None]:
+        """Warn if a plain function blocks an event loop. If it wraps an `async def`, the caller expects a coroutine."""
         if not self._has_warned and not self.function.is_async and scope.current_task() is not None:
+            if any(map(is_async, wrapped_by(self.function.call))):
+                raise TypeError(
+                    f"{self.policy.kind} {self.function.name!r} is an async def behind a plain decorator, and was "
+                    "called in an event loop; make the decorator's wrapper an async def that awaits the function, or "
+                    "use asyncio.to_thread() if the wrapper runs the coroutine itself"
+                )
             self._has_warned = True
             advice = "declare it with async def, or call it through asyncio.to_thread()"
             yield Log("warning", "event_loop_blocked", {self.policy.kind: self.function.name, "advice": advice})
@@ -190,7 +197,7 @@ class StepDefinition:
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
         ctx = self._hide_secrets(arguments, session.ctx)
         call = self._new_step(ctx, self._key_for(arguments, None), run, arguments)
-        yield from self._warn_if_blocking()
+        yield from self._check_caller()
         return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
 
     def _call_in_job(
@@ -199,7 +206,7 @@ class StepDefinition:
         execution.ctx = self._hide_secrets(arguments, execution.ctx)
         run = self._limit_time(run, execution, self._run_timeout, may_cancel=True)
         call = self._new_step(execution.ctx, self._key_for(arguments, execution), run, arguments)
-        yield from self._warn_if_blocking()
+        yield from self._check_caller()
         return (yield from JobStep(call, self.policy, arguments, execution, turn).run())
 
     def _new_step(self, ctx: Context, key: Key, run: Callable[[], Any], arguments: Arguments) -> StepCall:
@@ -286,7 +293,7 @@ class EffectDefinition(StepDefinition):
         return lookup
 
     def _set_audit(self, function: F) -> F:
-        check_function(function, "audit", ("since", "until"), is_async=True)
+        check_function(function, "audit", ("since", "until"), is_async=True, may_yield=True)
         if self.audit is not None:
             raise ValueError(f"effect {self.function.name!r} already has an audit function; remove one of them")
         self.audit = function
@@ -302,7 +309,7 @@ class EffectDefinition(StepDefinition):
         call = self._new_call(self._hide_secrets(arguments, session.ctx), key, run, arguments.__getitem__, request)
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
-        yield from self._warn_if_blocking()
+        yield from self._check_caller()
         direct_call = direct.DirectCall(session.app, call, self.policy, encoded, arguments)
         return (yield from direct_call.run(scope.caller_root(session)))
 
@@ -319,7 +326,7 @@ class EffectDefinition(StepDefinition):
         stored = known.record.arguments if known else None
         if stored and stored != encoded and self._mean_the_same(ctx, stored, request):
             call.request = None  # The effect stays bound to the stored arguments.
-        yield from self._warn_if_blocking()
+        yield from self._check_caller()
         return (yield from JobCall(call, self.policy, encoded, arguments, execution, turn).run())
 
     def _encode(self, arguments: Arguments) -> tuple[bytes, Arguments]:
@@ -403,6 +410,7 @@ class EffectDefinition(StepDefinition):
         )
         call = new_call(ctx, intent, self._guarantee)
         call.has_large_result = hasattr(self.function.call, _LARGE_RESULT)
+        call.function = self.function.call
         return call
 
 

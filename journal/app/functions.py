@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from journal._codec.keys import check_name
 from journal._codec.payloads import Codec, TypeCodec
-from journal._core.validation import is_coroutine_function
+from journal._core.validation import check_not_generator, function_of, is_coroutine_function, wrapped_by
 
 NAME_BYTES_MAX: Final = 240
 """The limit on a handler's, effect's or step's name, which must fit into index keys and a saved cursor's name."""
@@ -25,8 +25,7 @@ class Function:
         if not callable(function):
             raise TypeError(f"expected a function to decorate, not {function!r}; pass options by keyword")
         self.name = check_name(getattr(function, "__name__", None) if name is None else name, "name", NAME_BYTES_MAX)
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"{self.name!r} is a generator function; return a value instead of yielding it")
+        check_not_generator(function, repr(self.name))
         self.call = function
         self.is_async = is_async(function)
         self.signature = inspect.signature(function)
@@ -61,7 +60,8 @@ class Function:
         written = self.signature.return_annotation if parameter is None else parameter.annotation
         # Resolve each one separately, because an excluded argument's type may be imported only for type checkers.
         holder = SimpleNamespace(__annotations__={name: Any if written is inspect.Parameter.empty else written})
-        namespace = getattr(inspect.unwrap(self.call), "__globals__", {})
+        *_, innermost = function_of(self.call), *wrapped_by(self.call)
+        namespace = getattr(innermost, "__globals__", {})
         annotation = typing.get_type_hints(holder, namespace, include_extras=True)[name]
         if parameter is None:
             # A function that returns nothing can still get a proof from a lookup or an operator.
@@ -81,6 +81,7 @@ class Function:
         """Return the names of this function's parameters that `callback` takes. Errors refer to it as `option`."""
         if not callable(callback):
             raise TypeError(f"{option} must be a function of the arguments of {self.name!r}, not {callback!r}")
+        check_not_generator(callback, f"{option} of {self.name!r}")
         own, parameters = self.signature.parameters, inspect.signature(callback).parameters.values()
         if any(p.kind is p.POSITIONAL_ONLY for p in parameters):
             raise TypeError(f"{option} of {self.name!r} has positional-only parameters; wrap it in a lambda")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import random
 import socket
@@ -142,7 +143,9 @@ class Session:
         """Pass an exception to the functions of `App.on_error`."""
         for hook in self.registry.error_hooks:
             try:
-                hook(error, job)
+                if inspect.iscoroutine(result := hook(error, job)):
+                    result.close()
+                    raise TypeError("the on_error hook returned a coroutine; make it a plain function")
             except Exception as failure:  # noqa: BLE001 - an error tracker must not change what a job does
                 self.handle.log.emit("error", "error_hook_failed", error=error_text(failure, self.ctx.redact))
 

@@ -6,14 +6,15 @@ Requires the `http` extra.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
 from journal._runtime.attempts import use_helper
-from journal.errors import mark_misuse
+from journal.errors import mark_misuse, mark_unsent
 
 try:
     import httpx
@@ -26,6 +27,7 @@ except ModuleNotFoundError as error:
 __all__ = ["Rejected", "send", "send_async"]
 
 _HEADER: Final = "Idempotency-Key"
+_INVALID_HEADER_VALUE: Final = re.compile(rb"[\0\r\n\f\v]|^\s|\s$")
 _CONNECT_ERRORS: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.ProxyError, httpx.PoolTimeout)
 _RETRY_AFTER_SECONDS: Final = 5
 """The pause after a 429 that names none. It spares the server, and is shorter than most rate limit windows."""
@@ -59,6 +61,9 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
         RetryAfter: The status is 429. The delay is that of the `Retry-After` header, or five seconds.
         Rejected: The status is any other 4xx, except 408 and 409.
         httpx.HTTPError: The outcome is unknown, as after a timeout, a broken connection or any other status.
+        TypeError: `client` or `request` has another type. Nothing was sent, and the job is parked.
+        ValueError: The client is closed, the URL has no scheme, or a header's value is invalid. Nothing was sent, and
+            the job is parked.
         RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
             `sql.once`. Also raised to stop the client from resending a request that may have been performed.
     """
@@ -92,9 +97,7 @@ class _Exchange:
 
     def __init__(self, helper: str, client: object, client_type: type, request: httpx.Request) -> None:
         self._attempt = use_helper(helper)
-        if not isinstance(client, client_type):
-            problem = f"{helper}() needs an httpx.{client_type.__name__}, not {type(client).__name__}"
-            raise mark_misuse(TypeError(problem))
+        _check_arguments(helper, client, client_type, request)
         self._key = current_attempt().idempotency_key
         if request.headers.get(_HEADER, self._key) != self._key:
             problem = f"{helper}() sets the header {_HEADER}, but the request has another"
@@ -170,6 +173,23 @@ class _Exchange:
         with contextlib.suppress(httpx.ResponseNotRead):
             message += f": {response.text[:_BODY_CHARS_MAX]!r}"
         raise Rejected(message, request=self.request, response=response)
+
+
+def _check_arguments(helper: str, client: object, client_type: type, request: object) -> None:
+    """Raise for the mistakes that httpx finds only in `Client.send`, where an exception leaves the outcome unknown."""
+    if not isinstance(client, client_type):
+        raise mark_unsent(TypeError(f"{helper}() needs an httpx.{client_type.__name__}, not {type(client).__name__}"))
+    if cast("httpx.Client", client).is_closed:
+        raise mark_unsent(ValueError(f"{helper}() got a closed client; call it inside the client's with block"))
+    if not isinstance(request, httpx.Request):
+        problem = f"{helper}() needs an httpx.Request, not {type(request).__name__}"
+        raise mark_unsent(TypeError(f"{problem}; use client.build_request()"))
+    if not request.url.scheme:
+        raise mark_unsent(ValueError(f"{helper}() got a URL without a scheme; start it with https://, or set base_url"))
+    for name, value in request.headers.raw:
+        if _INVALID_HEADER_VALUE.search(value):  # The value may be a secret.
+            problem = f"the header {name.decode('latin-1')!r} has a line break, a NUL or surrounding whitespace"
+            raise mark_unsent(ValueError(f"{problem}; strip its value"))
 
 
 def _copy(request: httpx.Request) -> httpx.Request:

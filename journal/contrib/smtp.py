@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from journal import NotPerformed, _platform, current_attempt
 from journal._runtime.attempts import use_helper
-from journal.errors import mark_misuse
+from journal.errors import mark_unsent
 
 __all__ = ["send"]
 
@@ -96,7 +96,7 @@ class _Mail(NamedTuple):
 def _check_connection(connection: object) -> None:
     if not isinstance(connection, smtplib.SMTP) and not callable(connection):
         problem = f"connection must be an smtplib.SMTP or a function that returns one, not {type(connection).__name__}"
-        raise mark_misuse(TypeError(problem))
+        raise mark_unsent(TypeError(problem))
 
 
 def _prepare(message: Message, idempotency_key: str) -> _Mail:

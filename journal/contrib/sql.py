@@ -13,10 +13,11 @@ from typing import Any, Final, TypeVar
 
 from journal import current_attempt
 from journal._codec.payloads import Codec, ValueRejectedError
+from journal._core.validation import check_function
 from journal._limits import VALUE_BYTES_MAX
 from journal._runtime.attempts import use_helper
 from journal.contrib._databases import Rows, adapt, adapt_async
-from journal.errors import mark_misuse
+from journal.errors import mark_misuse, mark_unsent
 
 __all__ = ["install", "install_async", "once", "once_async", "prune", "prune_async"]
 
@@ -68,8 +69,10 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
-    call = _Call("sql.once", returns)
-    database = adapt(connection)
+    with _checking_arguments():
+        call = _Call("sql.once", returns)
+        check_function(function, "function")
+        database = adapt(connection)
     with _exclusively(database.identity):
         database.require_commit(call.attempt)
         with database.atomic():
@@ -92,8 +95,10 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
         function: An `async def` that makes the changes on `connection`. It must neither commit nor roll back.
         returns: The type of the result. By default, the result must be plain JSON.
     """
-    call = _Call("sql.once_async", returns)
-    database = adapt_async(connection)
+    with _checking_arguments():
+        call = _Call("sql.once_async", returns)
+        check_function(function, "function", is_async=True)
+        database = adapt_async(connection)
     with _exclusively(database.identity):
         await database.require_commit(call.attempt)
         async with database.atomic():
@@ -213,6 +218,15 @@ class _Call:
                     "after forget_after, call sql.prune and retry; if the journal was restored, resolve the effect"
                 )
             )
+
+
+@contextlib.contextmanager
+def _checking_arguments() -> Iterator[None]:
+    try:
+        yield
+    except (TypeError, ValueError) as error:
+        mark_unsent(error)
+        raise
 
 
 def _check_updated(rows: Rows) -> None:

@@ -41,7 +41,7 @@ from journal._core.requests import (
     Steps,
     Suspended,
 )
-from journal._core.validation import check_function, describe_mistake, nanoseconds
+from journal._core.validation import check_function, describe_mistake, has_skipped_body, nanoseconds
 from journal._limits import PROOF_BYTES_MAX, VALUE_BYTES_MAX
 from journal._records import (
     ACCEPTED,
@@ -89,7 +89,8 @@ from journal.errors import (
     NotPerformed,
     error_text,
     is_negative_answer,
-    is_nested,
+    is_not_performed,
+    mark_unsent,
 )
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide
@@ -139,6 +140,7 @@ class EffectCall(msgspec.Struct):
         incarnation: The ID of the restore that this call last saw. A later restore makes its intent conflict.
         lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
         has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
+        function: The function of an `App`'s effect, which `intent.run` calls.
     """
 
     ctx: Context
@@ -163,6 +165,7 @@ class EffectCall(msgspec.Struct):
     incarnation: str = ""
     supervisor: Supervisor | None = None
     has_large_result: bool = False
+    function: Any = None
 
     def mismatch(self, entry: EffectEntry) -> str | None:
         """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""
@@ -235,9 +238,7 @@ class EffectCall(msgspec.Struct):
                 reason = "proof-rejected"  # This prevents a repeat, even if an interrupt causes the release below.
                 if not isinstance(error, Exception):
                     raise
-                advice = describe_mistake("run", value)
-                advice = advice and f"{advice}, then resolve it"
-                return (yield from self._give_up(started, reason, error, advice))
+                return (yield from self._reject_result(started, value, error))
 
             outcome = None
             try:
@@ -434,10 +435,18 @@ class EffectCall(msgspec.Struct):
 
     def _run_failed(self, started: Row, error: Exception) -> Steps[Row]:
         declared = self.supervisor.classify(error) if self.supervisor else None
-        is_absent = declared is not None or (isinstance(error, NotPerformed) and not is_nested(error))
+        is_absent = declared is not None or is_not_performed(error)
         if is_absent or self.guarantee is IDEMPOTENT:
             return (yield from self._fail(started, error, declared, is_absent=is_absent))
         return (yield from self._give_up(started, "run-failed", error))
+
+    def _reject_result(self, started: Row, value: Any, error: Exception) -> Steps[Row]:
+        if has_skipped_body(self.function or self.intent.run, value):
+            mistake = TypeError(describe_mistake("the effect's decorator", value))
+            return (yield from self._run_failed(started, mark_unsent(mistake)))
+        advice = describe_mistake("run", value)
+        advice = advice and f"{advice}; then resolve it if it happened, or else clear it"
+        return (yield from self._give_up(started, "proof-rejected", error, advice))
 
     def start_with(self, outcome: Write) -> Steps[Any]:
         """Try to commit this call's intent together with `outcome`, the write that ends the previous effect.

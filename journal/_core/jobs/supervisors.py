@@ -19,11 +19,11 @@ from journal._store import Row, Write, read_restored
 from journal.errors import (
     EffectUncertainError,
     EffectUnresolvedError,
-    NotPerformed,
     RetryAfter,
     is_after_action,
     is_negative_answer,
     is_nested,
+    is_not_performed,
 )
 from recovery.retry import Retry
 
@@ -81,7 +81,7 @@ class AppCall(ABC):
         if is_permanent(self.policy, error):
             return "permanent"
         is_declared = isinstance(error, self.policy.not_performed) and not is_after_action(error)
-        return "not-performed" if is_declared or isinstance(error, NotPerformed) else None
+        return "not-performed" if is_declared or is_not_performed(error) else None
 
     @abstractmethod
     def commit_intent(self, write: Write) -> Steps[Any]:

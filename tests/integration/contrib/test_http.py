@@ -416,3 +416,49 @@ def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
         "failed",
         "TypeError: http.send() needs an httpx.Client, not AsyncClient",
     )
+
+
+@pytest.mark.parametrize(
+    "mistake, message",
+    [
+        ("async client", "not AsyncClient"),
+        ("closed client", "closed client"),
+        ("URL", "not str"),
+        ("no scheme", "without a scheme"),
+        ("line break", "header 'Authorization'"),
+        ("empty token", "header 'Authorization'"),
+    ],
+)
+def test_invalid_argument_is_an_error_and_a_retry_sends_once(
+    app: App, server: Server, mistake: str, message: str
+) -> None:
+    client, closed = httpx.Client(verify=TLS), httpx.Client(verify=TLS)
+    closed.close()
+    request = httpx.Request("POST", server.url, content=b"order")
+    mistakes: dict[str, tuple[Any, Any]] = {
+        "async client": (httpx.AsyncClient(verify=TLS), request),
+        "closed client": (closed, request),
+        "URL": (client, server.url),
+        "no scheme": (client, httpx.Request("POST", "/orders")),
+        "line break": (client, httpx.Request("POST", server.url, headers={"Authorization": "Bearer secret\n"})),
+        "empty token": (client, httpx.Request("POST", server.url, headers={"Authorization": "Bearer "})),
+    }
+    arguments = [mistakes[mistake], (client, request)]
+
+    @app.effect
+    def ship() -> None:
+        http.send(*arguments.pop(0))
+
+    @app.handler
+    def orders(order: int) -> None:
+        ship()
+
+    job = orders.submit(7, id="7")
+    with client:
+        app.recover()
+        assert job.info().reason == "failed"
+        assert message in str(job.info().error)
+        job.retry()
+        app.recover()
+
+    assert (job.info().status, server.bodies) == ("completed", [b"order"])

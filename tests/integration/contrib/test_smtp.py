@@ -283,8 +283,10 @@ def test_threads_can_share_an_open_connection(send: Send, server: Server) -> Non
 
 
 def test_host_name_instead_of_a_connection_is_rejected(send: Send) -> None:
-    with pytest.raises(EffectUnresolvedError, match="function that returns one, not str"):
+    with pytest.raises(TypeError, match="function that returns one, not str"):
         send(new_message(), "localhost")
+
+    assert send(new_message())
 
 
 # The rules for all helpers

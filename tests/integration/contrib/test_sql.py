@@ -553,3 +553,17 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
     with open_app(loss) as app:
         app.journal.confirm_restored()
         assert (app.recover().completed, on_sqlite.payments()) == (1, 1)
+
+
+@pytest.mark.parametrize("mistake", [{"connection": "shop.db"}, {"function": 7}, {"returns": sqlite3.Cursor}], ids=repr)
+def test_invalid_argument_is_not_an_unknown_outcome(app: App, on_sqlite: Database, mistake: dict[str, Any]) -> None:
+    @app.effect(key=lambda: 1, exclude="changes")
+    def pay(changes: dict[str, Any]) -> None:
+        with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db:
+            sql.once(**{"connection": db, "function": lambda: db.execute(ADD).rowcount, **changes})
+
+    with pytest.raises(TypeError):
+        pay(mistake)
+    pay({})
+
+    assert on_sqlite.payments() == 1
