@@ -156,7 +156,8 @@ class Admin:
         """List the effects that need an operator, sorted by key.
 
         These are the uncertain effects, and the interrupted or failed ones that no worker will continue. Check each
-        with its provider, and record what happened with `resolve`.
+        with its provider, and record what happened with `resolve`. An effect is listed again if the result that you
+        recorded has the wrong type and has parked a job.
 
         Args:
             name: Only calls of the `@app.effect` function with this name.
@@ -382,6 +383,9 @@ class Admin:
         `key` is the effect's key. As `outcome`, pass `Accepted(result)` if it happened, `NotPerformed(why)` if it did
         not, or `Uncertain()` if you cannot find out. After `NotPerformed`, a job that is parked at the effect runs it
         again. **If the effect did happen, or its request is still on the way, it then happens twice.**
+
+        If the result does not fit the effect's return annotation, the job is parked as `code-changed`, and a direct call
+        raises `TypeError`. You can then pass `Accepted` again to correct it, unless a job may have used the result.
 
         No job runs the effect again if it was called outside a job, or if its job has finished or made a later call,
         even in a `finally` block. To run it again anyway, pass `resend=True` with `NotPerformed`. A worker then makes

@@ -67,6 +67,8 @@ def resolve(
     Without a key or `--all`, the command asks you about each effect that is uncertain, or stalled (unfinished, with no
     worker to continue it). Otherwise, pass an outcome and `--reason`; this asks for confirmation on a terminal.
 
+    If a result has the wrong type and parks its job, resolve the effect again with `--accepted` to correct it.
+
     Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
@@ -164,8 +166,12 @@ def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcom
         if value is not None:
             common.warn(f"  {label}: {common.format_json(value)}")
     refusal = _refusal(admin, effect, journal.NotPerformed(""))
-    common.warn(f"  {refusal or _DUPLICATE_WARNING}")
-    choices = ["yes", "unknown", "skip"] if refusal else ["yes", "no", "unknown", "skip"]
+    if effect.record.phase == "accepted":
+        common.warn(f"  result: {common.format_json(effect.record.proof)}")
+        choices = ["yes", "skip"]
+    else:
+        common.warn(f"  {refusal or _DUPLICATE_WARNING}")
+        choices = ["yes", "unknown", "skip"] if refusal else ["yes", "no", "unknown", "skip"]
     answer = None
     while answer not in choices:
         answer = prompt(f"Did it happen? ({', '.join(choices)})", default="skip")

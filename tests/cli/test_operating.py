@@ -1,5 +1,6 @@
 """The commands that operate an app."""
 
+import contextlib
 import json
 import logging
 import shlex
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
+from journal import App
 from journal.cli.app import app
 from tests.support.cli import LogFile, run, run_json
 from tests.support.mailer import Mailer
@@ -171,3 +173,31 @@ def test_mistaken_command_names_the_next_step(mailer: Mailer, command: Command) 
         ("resolve --all --name secret --not-performed lost", 0, "the application must"),
     ]:
         assert message in command(f"{line} --reason checked", status).stderr
+
+
+@pytest.mark.parametrize(
+    "arguments, answers",
+    [(['["mail","lost"]', "--accepted", '"7"'], ""), (["--all", "--accepted", '"7"'], ""), ([], 'yes\n"7"\n')],
+    ids=["key", "all", "interactive"],
+)
+def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: list[str], answers: str) -> None:
+    shop, resolve = App(tmp_path / "shop"), ["resolve", str(tmp_path / "shop"), "--reason", "ticket 12"]
+
+    @shop.effect(key=lambda address: address)
+    def mail(address: str) -> str:
+        raise TimeoutError
+
+    @shop.handler
+    def welcome(address: str) -> str:
+        return mail(address)
+
+    with contextlib.closing(shop):
+        job = welcome.submit("lost", id="a")
+        for options, typed in (["--all", "--accepted", "7"], ""), (arguments, answers):
+            shop.recover()
+            shop.close()
+            result = CliRunner().invoke(app, [*resolve, *options], input=typed)
+            assert result.exit_code == 0, result.output
+        shop.recover()
+
+        assert job.info().result == "7"

@@ -27,7 +27,7 @@ TRANSITIONS = {
     Phase.RELEASED: "iaaa-a-",
     Phase.FAILED: "aiii-a-",
     Phase.UNCERTAIN: "-ooo-a-",
-    Phase.ACCEPTED: "-----a-",
+    Phase.ACCEPTED: "-o---a-",
     Phase.CLEARED: "a--a---",
 }
 

@@ -31,12 +31,14 @@ TRANSITIONS: Final[dict[_records.Phase | None, frozenset[_records.Phase]]] = {
     _records.RELEASED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
     _records.FAILED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
     _records.UNCERTAIN: _OUTCOMES | {_records.CLEARED},
-    _records.ACCEPTED: frozenset({_records.CLEARED}),
+    _records.ACCEPTED: frozenset({_records.ACCEPTED, _records.CLEARED}),
     _records.CLEARED: frozenset({_records.INTENT, _records.FAILED}),
 }
 """The events that may follow each event."""
 
-OPERATOR_ONLY: Final = frozenset((_records.UNCERTAIN, outcome) for outcome in _OUTCOMES)
+OPERATOR_ONLY: Final = frozenset(
+    {(_records.ACCEPTED, _records.ACCEPTED)} | {(_records.UNCERTAIN, outcome) for outcome in _OUTCOMES}
+)
 """Transitions that only `resolve` makes."""
 
 IDEMPOTENT_ONLY: Final = frozenset(

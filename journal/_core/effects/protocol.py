@@ -55,6 +55,7 @@ from journal._records import (
     RELEASED,
     UNCERTAIN,
     VIA_RECONCILE,
+    VIA_RESOLVE,
     VIA_RUN,
     EffectEntry,
     Guarantee,
@@ -194,7 +195,8 @@ class EffectCall(msgspec.Struct):
         try:
             value = self.returns.load(entry.proof)
         except (TypeMismatchError, msgspec.DecodeError) as error:
-            raise unreadable_result(self.key, self.returns, state.position, error) from error
+            is_resolved = self.function is not None and entry.via is VIA_RESOLVE
+            raise unreadable_result(self.key, self.returns, state.position, error, is_resolved=is_resolved) from error
         return value if self.guarantee is IDEMPOTENT else Accepted(value, entry.via.label)
 
     def read_state(self) -> Read:
@@ -716,14 +718,16 @@ def running_owner(ctx: Context, state: Row) -> Steps[OwnerStatus | None]:
     return None if owner is None or owner.is_silent else owner
 
 
-def unreadable_result(key: Key, returns: TypeCodec, position: int, error: Exception) -> Exception:
-    """Return the error for a recorded result that does not decode."""
+def unreadable_result(
+    key: Key, returns: TypeCodec, position: int, error: Exception, *, is_resolved: bool = False
+) -> Exception:
+    """Return the error for a recorded result that does not decode. `is_resolved` means that an operator gave it."""
     if not isinstance(error, TypeMismatchError):
         return CorruptRecordError(position, "its value is not valid JSON", key)
-    return TypeError(
-        f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; "
-        "set the return annotation or returns= to a union of the old and the new type"
-    )
+    fix = "set the return annotation or returns= to a union of the old and the new type"
+    if is_resolved:
+        fix = f"resolve it again with a value of that type, or {fix}"
+    return TypeError(f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; {fix}")
 
 
 def _ending(state: Row, phase: Phase, at: int, reason: str, error: str | None) -> EffectEntry:

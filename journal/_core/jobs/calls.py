@@ -131,7 +131,7 @@ class JobCall(AppCall):
         try:
             return self.value(state)
         except TypeError as error:  # The effect happened, so the handler must not treat this as its failure.
-            raise execution.park("code-changed", error) from None
+            raise execution.park("code-changed", error, effect=call.encoded_key) from None
 
     def _reach_outcome(self, state: State | None) -> Steps[State]:
         """Run or reconcile the effect, and return the state to present. Otherwise raise `Suspended`."""

@@ -19,7 +19,7 @@ from journal._core.jobs.states import supersede
 from journal._core.jobs.supervisors import AppCall, Failure, is_permanent
 from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._records import UNCERTAIN, CallRecord, EffectEntry, RestoredRow
+from journal._records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 
 T = TypeVar("T")
@@ -84,7 +84,15 @@ class DirectCall(AppCall):
             if self.failure is not None:
                 yield from _store_failure(self._recorder, self._record, self.permit, self.failure)
             raise
-        return self.uncertain(state) if state.record.phase is UNCERTAIN else self.value(state)
+        if state.record.phase is UNCERTAIN:
+            return self.uncertain(state)
+        try:
+            return self.value(state)
+        except TypeError:
+            if state.record.via is VIA_RESOLVE:  # This record allows the operator to correct the result.
+                with contextlib.suppress(errors.JournalError):
+                    yield from self._recorder.record(self._record, outcome=state.position, due_at=None)
+            raise
 
     def _attempt(self) -> Steps[Row[EffectEntry]]:
         state = yield self.call.read_state()

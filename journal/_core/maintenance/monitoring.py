@@ -32,6 +32,7 @@ from journal._records import (
     UNCERTAIN,
     UNFINISHED,
     VIA_RECONCILE,
+    VIA_RESOLVE,
     CallRecord,
     EffectEntry,
     JobRecord,
@@ -66,7 +67,7 @@ def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit:
     """Return the effects that need an operator. See `Admin.attention`."""
     limit = None if limit is None else check_int(limit, "limit", 1)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
-    states = sorted(needing_attention(store), key=lambda state: state.record.key)
+    states = sorted(chain(needing_attention(store), _needing_correction(store)), key=lambda state: state.record.key)
     found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
     return list(islice((effect for effect in found if name in (None, effect.name)), limit))
 
@@ -89,6 +90,15 @@ def needing_attention(store: Store) -> Iterator[Row]:
         else:
             is_needed = is_stalled(store, state)
         if is_needed:
+            yield state
+
+
+def _needing_correction(store: Store) -> Iterator[Row]:
+    """Yield the state of each effect for which an operator gave a result that has parked a job."""
+    blocked = (row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION)))
+    effect_keys = {job.effect for job in blocked if job.effect and job.reason == "code-changed"}
+    for state in job_reading.read_effects(store, list(effect_keys)):
+        if state is not None and state.record.via is VIA_RESOLVE:
             yield state
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from operator import methodcaller
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -14,10 +14,12 @@ from journal._codec.payloads import ValueRejectedError
 from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
 from journal._core.effects.protocol import has_succeeded, running_owner
 from journal._core.effects.reading import read_events, read_late_events
+from journal._core.jobs import reading
 from journal._core.jobs.changes import waking_jobs
 from journal._core.log import tombstones
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
+from journal._job_keys import JOBS
 from journal._limits import PROOF_BYTES_MAX
 from journal._records import (
     ACCEPTED,
@@ -29,6 +31,7 @@ from journal._records import (
     VIA_RESOLVE,
     VIA_RUN,
     EffectEntry,
+    JobRecord,
     Phase,
 )
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
@@ -41,6 +44,8 @@ from journal.errors import (
     error_text,
 )
 from journal.values import Accepted, Restored, Uncertain
+
+_IS_ACCEPTED: Final = "it is accepted and cannot be resolved; clear it to run it again"
 
 
 def resolve(
@@ -80,8 +85,8 @@ def _planner(
         if record.position != expected_position:
             problem = f"it has changed (now at position {record.position}, expected {expected_position}); read it again"
             raise EffectConflictError(key, problem, record)
-        if record.phase == "accepted":
-            raise EffectConflictError(key, "it is accepted and cannot be resolved; clear it to run it again", record)
+        if record.phase == "accepted" and phase is not ACCEPTED:
+            raise EffectConflictError(key, _IS_ACCEPTED, record)
         if phase is FAILED:
             yield from _reject_in_flight(ctx, key, state)
             yield from _reject_unended_attempt(ctx, key, state)
@@ -89,9 +94,37 @@ def _planner(
         decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
         if phase is FAILED:
             return Decision(partial(_unless_succeeded, key, state, decision))
+        if record.phase == "accepted":
+            return Decision(partial(_if_correctable, key, state, decision))
         return decision
 
     return plan
+
+
+def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+    """Replace an operator's result if a call has rejected its type, and no job can have used it."""
+    calls = list(reading.read_callers(reader, "effect", state.record.key))
+    # A pinned call replays the outcome that came before the operator's.
+    jobs = list(filter(None, reader.get([JOBS + row.record.job for row in calls if not row.record.pinned])))
+    is_rejected_by_job = any(
+        job.record.reason == "code-changed" and job.record.effect == state.record.key for job in jobs
+    )
+    is_rejected_directly = any(not row.record.job and row.record.outcome == state.position for row in calls)
+    if state.record.via is not VIA_RESOLVE or not (is_rejected_by_job or is_rejected_directly):
+        raise EffectConflictError(key, _IS_ACCEPTED, record_of(state))
+    for job in jobs:
+        if _may_have_used(reader, job, state):
+            problem = f"job {job.record.op_id!r} may have used its result; change the return annotation to accept it"
+            raise EffectConflictError(key, problem, record_of(state))
+    return decision.decide(reader, cache)
+
+
+def _may_have_used(reader: Reader, job: Row[JobRecord], state: Row) -> bool:
+    """Return whether a job is running, or has completed or recorded another call since the event `state`."""
+    if job.record.owner or (job.record.status == "completed" and job.position > state.position):
+        return True
+    calls = reading.read_calls(reader, job.record)
+    return any(row.position > state.position and row.record.key != state.record.key for row in calls)
 
 
 def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:

@@ -193,3 +193,19 @@ def test_job_that_waits_for_a_job_other_than_its_child_has_a_page(collector: Col
         page = client.get("job?handler=follow&id=1").raise_for_status()
 
     assert "job?handler=collect&amp;id=shared" in page.text
+
+
+def test_result_of_the_wrong_type_can_be_corrected(app: App) -> None:
+    page = 'effect?key=["mail","lost@example.org"]'
+    with mounted(app, allow_writes=True) as client:
+        Form(client, page, action="accepted", result="12345").send().raise_for_status()
+        app.recover()
+        form = Form(client, page, action="accepted", result='"12345"')
+        assert form.choices == ["accepted"]
+        assert "lost@example.org" in client.get("effects").raise_for_status().text
+        assert "resolve it again" in client.get("job?handler=fulfil&id=lost").raise_for_status().text
+        form.send().raise_for_status()
+        app.recover()
+        assert 'method="post"' not in client.get(page).text
+
+    assert {job.id: job.result for job in app.jobs(status="completed")}["lost"] == "12345"
