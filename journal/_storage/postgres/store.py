@@ -206,7 +206,7 @@ class PostgresStore(QueryReader):
         return max(before - self.sizes()[2], 0)
 
     def rebuild(self) -> NoReturn:
-        raise TypeError("rebuild works only on an LMDB journal; on PostgreSQL, use REINDEX or restore a backup")
+        raise TypeError("rebuild works only on an LMDB journal; to repair a journal on PostgreSQL, restore a backup")
 
 
 class _UnconfirmedReader(QueryReader, BatchReader):

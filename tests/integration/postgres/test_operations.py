@@ -101,6 +101,11 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
     assert [run(command, postgres_url).exit_code for command in ("status", "outbox", "verify")] == [0, 0, 0]
 
 
+def test_rebuild_advises_restoring_a_backup(postgres_url: str) -> None:
+    with journal.open(postgres_url) as j, pytest.raises(TypeError, match="PostgreSQL, restore a backup"):
+        j.rebuild()
+
+
 def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
     collector = Collector(postgres_url)
     with contextlib.closing(collector.app) as app:
