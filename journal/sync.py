@@ -241,7 +241,8 @@ class Journal(JournalBase):
         `append`, such as that for a reused `op_id`, happen only then.
 
         `connection` is a psycopg connection, a SQLAlchemy `Connection` or `Session`, or a Django connection. It must be
-        connected to the journal's database. The other arguments are those of `append`.
+        connected to the journal's database. To pass an `actor`, its role needs `sender` or `writer` access. The other
+        arguments are those of `append`.
 
         This method takes no journal lock, and works even if the journal was opened with `readonly=True`.
 

@@ -234,16 +234,16 @@ class Handle:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert
-        return [insert(self.store, connection, self._encode_entry(entry)) for entry in entries]
+        return [insert(self.store, connection, self._with_trace(entry)) for entry in entries]
 
     async def enqueue_async(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
         """Act like `enqueue` on an asyncio connection."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert_async
-        return [await insert(self.store, connection, self._encode_entry(entry)) for entry in entries]
+        return [await insert(self.store, connection, self._with_trace(entry)) for entry in entries]
 
-    def _encode_entry(self, entry: _records.OutboxRow) -> bytes:
-        return _store.encode(msgspec.structs.replace(entry, trace=self.log.current_trace()))
+    def _with_trace(self, entry: _records.OutboxRow) -> _records.OutboxRow:
+        return msgspec.structs.replace(entry, trace=self.log.current_trace())
 
     def _check_outbox(self, connection: Any) -> None:
         self.check()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -18,13 +18,10 @@ from journal._core.jobs.pauses import replace_pause
 from journal._core.jobs.states import appended, change, combine
 from journal._core.log.streams import read_stream
 from journal._core.requests import Context, Read, Steps
-from journal._limits import KEY_BYTES_MAX
+from journal._limits import KEY_BYTES_MAX, LABELS_MAX
 from journal._records import CursorRow, HandlerRow, JobRecord, Labels
 from journal._store import PAGE_RECORDS, Basis, Decision, Reader, Row, Write
 from journal.errors import error_text
-
-LABELS_MAX: Final = 8
-"""Each label is an index row, and part of every record of its job."""
 
 Effects = Mapping[str, records.EffectRow]
 

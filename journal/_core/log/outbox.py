@@ -24,7 +24,7 @@ from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_stream
-from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
+from journal._limits import ACTOR_BYTES_MAX, LABELS_MAX, OP_ID_BYTES_MAX
 from journal._records import LabelRecord, OperationRecord, OutboxRow, SubmissionRecord
 from journal.errors import (
     CorruptRecordError,
@@ -168,6 +168,8 @@ def _refuse(key: bytes, entry: OutboxRow, reason: str) -> Steps[None]:
 def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> Steps[int]:
     for _, entry in entries:  # An entry may have been inserted with SQL instead of `enqueue`.
         check_name(entry.op_id, "op_id", OP_ID_BYTES_MAX)
+        if len(entry.labels) > min(len(dict(entry.labels)), LABELS_MAX):
+            raise ValueError(f"a job must have at most {LABELS_MAX} labels, with different names")
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
     by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}

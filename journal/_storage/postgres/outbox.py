@@ -10,14 +10,17 @@ from psycopg.pq import TransactionStatus
 from psycopg.rows import scalar_row
 
 from journal._imports import is_instance
+from journal._records import OutboxRow
 from journal._storage.postgres.store import PostgresStore
+from journal._store import encode
 
 _ENQUEUE: Final = "SELECT :schema.enqueue_v1(%s, %s)"
+_SEND: Final = "SELECT :schema.send_v2(%s, %s)"
 
 
-def insert(store: PostgresStore, connection: Any, entry: bytes) -> int:
+def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Insert an entry with psycopg, SQLAlchemy or Django, and return its ID."""
-    sql, parameters = store.client.address.qualify(_ENQUEUE), (store.journal_id, entry)
+    sql, parameters = _statement(store, entry)
     if isinstance(connection, psycopg.Connection):
         _check("postgresql", _commits_at_once(connection), "use `with connection.transaction():`")
         with psycopg.Cursor(connection, row_factory=scalar_row) as cursor:
@@ -28,7 +31,7 @@ def insert(store: PostgresStore, connection: Any, entry: bytes) -> int:
         is_autocommit = getattr(connection.connection.dbapi_connection, "autocommit", False)
         _check(connection.dialect.name, is_autocommit, "use an isolation level other than AUTOCOMMIT")
         statement = sys.modules["sqlalchemy"].text(sql % (":id", ":entry"))
-        return int(connection.scalar(statement, {"id": store.journal_id, "entry": entry}))
+        return int(connection.scalar(statement, {"id": store.journal_id, "entry": parameters[1]}))
     if hasattr(connection, "in_atomic_block"):  # django.db.connection is a proxy, so isinstance does not work
         _check(connection.vendor, connection.get_autocommit(), "use `with transaction.atomic():`")
         with connection.cursor() as cursor:
@@ -40,12 +43,12 @@ def insert(store: PostgresStore, connection: Any, entry: bytes) -> int:
     )
 
 
-async def insert_async(store: PostgresStore, connection: Any, entry: bytes) -> int:
+async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Act like `insert` on an asyncio connection."""
     if isinstance(connection, psycopg.AsyncConnection):
         _check("postgresql", _commits_at_once(connection), "use `async with connection.transaction():`")
         async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
-            await cursor.execute(store.client.address.qualify(_ENQUEUE), (store.journal_id, entry), prepare=False)
+            await cursor.execute(*_statement(store, entry), prepare=False)
             return int((await cursor.fetchall())[0])
     if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         connection = await connection.connection()
@@ -55,6 +58,14 @@ async def insert_async(store: PostgresStore, connection: Any, entry: bytes) -> i
         "connection must be a psycopg AsyncConnection, or a SQLAlchemy AsyncConnection or AsyncSession, "
         f"not {type(connection).__name__}; for a blocking one, use submit or Journal.enqueue"
     )
+
+
+def _statement(store: PostgresStore, entry: OutboxRow) -> tuple[str, tuple[str, bytes]]:
+    """Return the SQL and its parameters. A role with `enqueuer` access cannot deliver a message or name an actor."""
+    sql = _ENQUEUE
+    if entry.event is not None or entry.actor:
+        sql = _SEND
+    return store.client.address.qualify(sql), (store.journal_id, encode(entry))
 
 
 def _commits_at_once(connection: psycopg.BaseConnection[Any]) -> bool:

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 import journal
@@ -61,6 +62,56 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
     assert run("verify", reader).exit_code == 0
     assert "owns the schema" in run("move", writer, tmp_path / "new").output
     assert run("move", owner, tmp_path / "new").exit_code == 0
+
+
+def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:
+    from psycopg import Error
+    from psycopg.errors import InsufficientPrivilege
+
+    url = new_cluster().url
+    app = journal.App(url)
+
+    @app.handler
+    def refund(order: int) -> Any:
+        return app.wait_for("approval")
+
+    def grant(role: str) -> str:
+        sql(url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'; CALL grant_access('{role}', '{role}')")
+        return str(url.replace("postgres@", f"{role}:secret@"))
+
+    with contextlib.closing(app):
+        j = app.journal
+        enqueuer = grant("enqueuer")
+        with connect(enqueuer) as connection:
+            job = refund.submit(7, id="7", connection=connection)
+        app.recover()
+
+        with pytest.raises(InsufficientPrivilege), connect(enqueuer) as connection:
+            job.deliver("approval", "forged", connection=connection)
+        with pytest.raises(InsufficientPrivilege), connect(enqueuer) as connection:
+            j.enqueue(connection, "s", 1, op_id="1", actor="ann")
+        for fields in (["refund", "7", "", 1, b"1", None, 0, "refund", [], ""], ["s", "1", "ann", 1, b"1"]):
+            short = msgspec.msgpack.encode(fields)
+            for header in (short[:1], b"\xdc" + len(fields).to_bytes(2), b"\xdd" + len(fields).to_bytes(4)):
+                with pytest.raises(InsufficientPrivilege, match="sender"):
+                    sql(enqueuer, "SELECT enqueue_v1(%s, %s)", j.journal_id, header + short[1:])
+        for content in (None, b"\x91\xc6\x02\x00\x00\x00" + bytes(1 << 25)):
+            with pytest.raises(Error, match="null or too large"):
+                sql(enqueuer, "SELECT enqueue_v1(%s, %s)", j.journal_id, content)
+
+        with connect(grant("sender")) as connection:
+            job.deliver("approval", "real", connection=connection)
+            j.enqueue(connection, "s", 1, op_id="1", actor="ann")
+        app.recover()
+        assert (job.result(), [each.actor for each in j.read("s")]) == ("real", ["ann"])
+
+
+@pytest.mark.parametrize("labels", [[("a", "b")] * 2, [(str(number), "b") for number in range(9)]])
+def test_entry_with_invalid_labels_is_refused(postgres_url: str, labels: list[tuple[str, str]]) -> None:
+    entry = msgspec.msgpack.encode(["s", "1", "", 1, b"1", None, 0, "s", labels])
+    with journal.open(postgres_url) as j:
+        sql(postgres_url, "SELECT enqueue_v1(%s, %s)", j.journal_id, entry)
+        assert (j.drain(), list(j.verify())) == (0, [])
 
 
 @pytest.mark.parametrize("grantee", ["PUBLIC", "intruder"])

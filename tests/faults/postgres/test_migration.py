@@ -117,7 +117,9 @@ def test_roles_and_views_keep_working(new_cluster: Callable[..., Cluster], migra
     with journal.open(reader, readonly=True) as j, connect(enqueuer) as connection:
         j.enqueue(connection, "s", 1, op_id="1")
     with journal.open(writer) as j:
-        assert j.drain() == 1
+        with connect(writer) as connection:
+            j.enqueue(connection, "s", 2, op_id="2", actor="ann")
+        assert j.drain() == 2
     with pytest.raises(PermissionError):
         journal.open(reader)
     query = "SELECT DISTINCT proowner::regrole::text FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"

@@ -1,17 +1,20 @@
 -- Privileges.
 
--- Let a role use the journal. An enqueuer can only add to the outbox. No role can change the tables directly.
+-- Let a role use the journal. An enqueuer or sender can only add to the outbox. No role can change the tables directly.
 CREATE OR REPLACE PROCEDURE :schema.grant_access(role name, access text) LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF access NOT IN ('reader', 'writer', 'enqueuer') THEN
-        RAISE 'access must be reader, writer or enqueuer, not %', access;
+    IF access IS NULL OR access NOT IN ('reader', 'writer', 'enqueuer', 'sender') THEN
+        RAISE 'access must be reader, writer, enqueuer or sender, not %', access;
     END IF;
     EXECUTE format('GRANT USAGE ON SCHEMA :schema TO %I', role);
     IF access <> 'reader' THEN
         EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.enqueue_v1 TO %I', role);
     END IF;
-    IF access = 'enqueuer' THEN
+    IF access IN ('sender', 'writer') THEN
+        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.send_v2 TO %I', role);
+    END IF;
+    IF access IN ('enqueuer', 'sender') THEN
         RETURN;
     END IF;
     EXECUTE format('GRANT SELECT ON ALL TABLES IN SCHEMA :schema TO %I', role);
@@ -23,7 +26,8 @@ END $$;
 
 -- All other routines run with the privileges of their caller.
 REVOKE ALL ON FUNCTION
-    :schema.enqueue_v1, :schema.answer_queries, :schema.barrier, :schema.apply_batch, :schema.apply_action
+    :schema.enqueue_v1, :schema.send_v2, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
+    :schema.apply_action
 FROM PUBLIC;
 
 -- A migration keeps barrier and apply_action with their privileges, which show the roles that need the new routines.
@@ -33,8 +37,8 @@ DECLARE
 BEGIN
     FOR statement IN
         SELECT format('GRANT EXECUTE ON FUNCTION :schema.%I TO %s', new, coalesce(quote_ident(rolname), 'PUBLIC'))
-        FROM (VALUES (':schema.barrier()', 'answer_queries'), (':schema.apply_action(text, jsonb)', 'apply_batch'))
-                AS routines (kept, new)
+        FROM (VALUES (':schema.barrier()', 'answer_queries'), (':schema.apply_action(text, jsonb)', 'apply_batch'),
+                (':schema.apply_action(text, jsonb)', 'send_v2')) AS routines (kept, new)
             JOIN pg_proc ON pg_proc.oid = kept::regprocedure
             CROSS JOIN aclexplode(proacl)
             LEFT JOIN pg_roles ON pg_roles.oid = grantee

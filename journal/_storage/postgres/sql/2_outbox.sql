@@ -1,7 +1,7 @@
 -- The outbox. Its entries are rows of the map, so that backups and moves include them.
 
 -- Insert an OutboxRow in the caller's transaction, and return its ID. This does not take the writer lock.
-CREATE OR REPLACE FUNCTION :schema.enqueue_v1(expected_id text, entry bytea) RETURNS bigint
+CREATE OR REPLACE FUNCTION :schema.send_v2(expected_id text, entry bytea) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     id bigint := nextval(':schema.outbox_ids');
@@ -9,8 +9,27 @@ BEGIN
     IF NOT EXISTS (SELECT FROM :schema.header WHERE journal_id = expected_id AND copier IS NULL) THEN
         RAISE 'this database does not hold journal %; use a connection to the database of the journal', expected_id;
     END IF;
+    IF entry IS NULL OR length(entry) > 17 * 1024 * 1024 THEN  -- VALUE_BYTES_MAX, and room for the other fields
+        RAISE 'the entry is null or too large; enqueue only through this library';
+    END IF;
     INSERT INTO :schema.map VALUES (0, E'\\x10'::bytea || int8send(id), entry);  -- OUTBOX
     RETURN id;
+END $$;
+
+-- Act like send_v2, but reject an entry that has an actor or is a message for a job. If unpack misreads one of the
+-- fields up to these, that field has a type that no OutboxRow has, so a worker refuses the entry.
+CREATE OR REPLACE FUNCTION :schema.enqueue_v1(expected_id text, entry bytea) RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    field bytea[] := :schema.unpack(entry);
+BEGIN
+    IF get_byte(entry, 0) IN (220, 221) OR get_byte(entry, 0) BETWEEN 144 AND 159 THEN  -- an array
+        IF length(field[3]) > 0 OR field[10] IS NOT NULL THEN  -- actor, event
+            RAISE 'an enqueuer cannot deliver a message or name an actor; grant the role sender access'
+                USING ERRCODE = 'insufficient_privilege';
+        END IF;
+    END IF;
+    RETURN :schema.send_v2(expected_id, entry);
 END $$;
 
 -- Split an entry into its fields. Return null if the view could not show them, because any enqueuer can insert one.

@@ -18,7 +18,7 @@ CREATE OR REPLACE FUNCTION :schema.unpack(stored bytea) RETURNS bytea[] LANGUAGE
 SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     body bytea := stored || '';  -- decompresses it once
-    done integer := CASE get_byte(body, 0) WHEN 220 THEN 3 ELSE 1 END;
+    done integer := CASE get_byte(body, 0) WHEN 220 THEN 3 WHEN 221 THEN 5 ELSE 1 END;
     marker integer;
     prefix integer;
     size integer;
