@@ -393,6 +393,8 @@ class CallRecord(Stored, frozen=True, tag=8):
             It is empty after a timeout.
         checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
         value_hash: For a `submit` or `deliver`, the digest of the value's JSON.
+        outer: The `callee_key` of an effect or step whose function or lookup has made this direct call. Such a record is
+            only a link for erasure to follow, beside the call's own record.
     """
 
     job: bytes
@@ -425,6 +427,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     answer: tuple[int, ...] | None = None
     checked_restore: int = 0
     value_hash: bytes = b""
+    outer: bytes = b""
 
 
 class EventRecord(Stored, frozen=True, tag=9):

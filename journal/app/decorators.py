@@ -198,6 +198,7 @@ class StepDefinition:
         ctx = self._hide_secrets(arguments, session.ctx)
         call = self._new_step(ctx, self._key_for(arguments, None), run, arguments)
         yield from self._check_caller()
+        yield from direct.link_nested(ctx, self.policy, call.encoded_key, scope.outer_call.get())
         return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
 
     def _call_in_job(
@@ -216,7 +217,7 @@ class StepDefinition:
             raise TypeError(
                 f"an argument of {self.function.name!r} cannot be compared: {error}; use exclude="
             ) from error
-        return StepCall(ctx, key, self._body(run), self.function.codec("return").type, request)
+        return StepCall(ctx, key, self._body(key, run), self.function.codec("return").type, request)
 
     def _limit_time(
         self, run: Callable[[], Any], execution: Execution, seconds: float | None, *, may_cancel: bool
@@ -250,13 +251,18 @@ class StepDefinition:
             return run_plain
         return run_until_cancelled if may_cancel else run_to_the_end
 
-    def _body(self, run: Callable[[], Any]) -> Callable[[], Any]:
-        """Wrap a partial in a plain function, whose signature the core checks much faster."""
+    def _body(self, key: Key, run: Callable[[], Any]) -> Callable[[], Any]:
+        """Wrap `run`, so that the calls that it makes are linked to this one."""
+
+        def run_plain() -> Any:
+            with scope.inside(self.policy.kind, key):
+                return run()
 
         async def run_async() -> Any:
-            return await run()
+            with scope.inside(self.policy.kind, key):
+                return await run()
 
-        return run_async if self.function.is_async else lambda: run()  # noqa: PLW0108 - see the docstring
+        return run_async if self.function.is_async else run_plain
 
 
 class EffectDefinition(StepDefinition):
@@ -310,6 +316,7 @@ class EffectDefinition(StepDefinition):
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
         yield from self._check_caller()
+        yield from direct.link_nested(call.ctx, self.policy, call.encoded_key, scope.outer_call.get())
         direct_call = direct.DirectCall(session.app, call, self.policy, encoded, arguments)
         return (yield from direct_call.run(scope.caller_root(session)))
 
@@ -390,17 +397,19 @@ class EffectDefinition(StepDefinition):
 
     def _new_call(self, ctx: Context, key: Key, run: Any, argument: Callable[[str], Any], request: Any) -> EffectCall:
         def look_up(_: object) -> Any:
-            return self._lookup(**{name: argument(name) for name in self._lookup_names})
+            with scope.inside("effect", key):
+                return self._lookup(**{name: argument(name) for name in self._lookup_names})
 
         async def look_up_async(signal: object) -> Any:
-            return await look_up(signal)
+            with scope.inside("effect", key):
+                return await look_up(signal)
 
         reconcile = None
         if self._lookup is not None:
             reconcile = look_up_async if self._is_lookup_async else look_up
         intent = Intent(
             key=key,
-            run=self._body(run),
+            run=self._body(key, run),
             reconcile=reconcile,
             request=request,
             returns=self.function.codec("return").type,

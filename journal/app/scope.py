@@ -9,7 +9,7 @@ import inspect
 import os
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar, cast
 
@@ -21,7 +21,7 @@ from journal._core.requests import Steps, Suspended
 from journal.app.functions import mark_async
 from journal.app.session import Session, Sessions
 from journal.app.tasks import HandlerTasks
-from journal.errors import mark_escaped, mark_misuse
+from journal.errors import Key, mark_escaped, mark_misuse
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -192,6 +192,19 @@ class _InsideCall(msgspec.Struct, frozen=True):
 _current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal_job", default=None)
 _late_calls: Final[ContextVar[tuple[int, float]]] = ContextVar("journal_late_calls")
 """The number of calls that a branch has made since its job was suspended, and the monotonic time of the first."""
+outer_call: Final[ContextVar[tuple[str, Key] | None]] = ContextVar("journal_outer_call", default=None)
+"""The kind and key of the innermost effect or step whose function or lookup is running, in a job or outside one."""
+
+
+@contextlib.contextmanager
+def inside(kind: str, key: Key) -> Iterator[None]:
+    """Set `outer_call` for a block."""
+    token = outer_call.set((kind, key))
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+            outer_call.reset(token)
 
 
 def enter_job(scope: JobScope) -> None:

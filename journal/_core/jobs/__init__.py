@@ -15,7 +15,7 @@ read. `journal._job_keys` derives these tables from the records:
     LABELS, LABELLED                    each job's labels, and each label's jobs
     LIMITS, HOLDERS, SATURATED          the counts of limits: by name, by the owners of their slots, and with waiters
     PAUSES, RETIRED, SCHEDULES          the state of handlers and effects
-    EXPIRY                              direct calls and tombstones by time, and what is left of deleted jobs
+    EXPIRY                              direct calls and tombstones by time, nested calls, and what is left of deleted jobs
 
 One job, from start to end:
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from journal import errors
+from journal._codec.keys import encode_key
 from journal._core.effects.ledger import is_open, read_effect
 from journal._core.effects.protocol import EffectCall
 from journal._core.effects.steps import StepCall
@@ -17,8 +18,9 @@ from journal._core.jobs.permits import Delayed, Permit
 from journal._core.jobs.recording import Recorder, Update
 from journal._core.jobs.states import supersede
 from journal._core.jobs.supervisors import AppCall, Failure, is_permanent
-from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
+from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
+from journal._job_keys import callee_key
 from journal._records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 
@@ -26,6 +28,17 @@ T = TypeVar("T")
 
 _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 """How soon a worker tries again if a stored call was paused, or had to wait for a slot."""
+
+
+def link_nested(ctx: Context, policy: Policy, encoded_key: bytes, outer: tuple[str, errors.Key] | None) -> Steps[None]:
+    """Record that the effect or step with the kind and key in `outer` makes a call, so that erasure finds the call.
+
+    The link precedes whatever the call stores. A call that only reuses a result gets one too.
+    """
+    if outer is not None:
+        outer_callee = callee_key(outer[0], encode_key(outer[1]))
+        link = CallRecord(b"", policy.kind, encoded_key, policy.name, is_keyed=True, outer=outer_callee)
+        yield supersede(Row(b"", 0, link), ctx.now())  # This conflicts if the link exists.
 
 
 def _when_permitted(app: AppContext, policy: Policy, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:

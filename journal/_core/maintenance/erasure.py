@@ -7,7 +7,7 @@ lock, and planned again if one of the affected rows changes before the commit.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -25,7 +25,7 @@ from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.maintenance import monitoring
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._job_keys import CALLS, EVENTS, JOBS, labels_key
+from journal._job_keys import CALLERS, CALLS, EVENTS, JOBS, NESTED_CALLS, OUTER_CALLS, callee_key, labels_key
 from journal._records import (
     CLEARED,
     CONTENT_FIELDS,
@@ -154,12 +154,16 @@ class _Plan:
     def __init__(self, ctx: Context, actor: str | None = None, note: str | None = None) -> None:
         self.reader: Reader = ctx.store
         self.rows: dict[int, Row] = {}
+        self._callees: set[tuple[str, bytes]] = set()
+        self._outers: set[bytes] = set()
         self._ctx = ctx
         self._signature = {"actor": actor, "note": note}
 
     def make(self, build: Callable[[_Plan], None], reader: Reader) -> Write:
         """Call `build(self)` to collect records from `reader`, and return the write that erases their content."""
         self.reader, self.rows = reader, {}
+        self._callees.clear()
+        self._outers.clear()
         build(self)
         writes, rewrites, at = [], [], self._ctx.now()
         for position, row in sorted(self.rows.items()):
@@ -202,16 +206,38 @@ class _Plan:
                 self.add_callee(kind, key)
 
     def add_callee(self, kind: str, key: bytes) -> None:
+        """Add an effect or step, and those that it has called at any depth."""
+        pending = [(kind, key)]
+        while pending:
+            callee = pending.pop()
+            if callee not in self._callees:
+                self._callees.add(callee)
+                self._add_records(*callee)
+                links = checked(scan_all(self.reader, NESTED_CALLS + callee_key(*callee)))
+                pending += [(link.record.kind, link.record.key) for link in links]
+
+    def _add_records(self, kind: str, key: bytes) -> None:
         """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
         outcomes = monitoring.read_outcomes(self.reader, kind, key)
         state = outcomes[0] if outcomes and kind == "effect" else None
         calls = list(job_reading.read_callers(self.reader, kind, key))
         self._check_effect(state, calls)
-        for call in calls:
+        for call in [*calls, *self._outer_calls(callee_key(kind, key))]:
             if job := self._job_of(call):
-                self._check_job(job.record)
+                self._check_job(job.record, f"{kind} {decode_key(key)!r}")
+        for call in calls:
             self._add(call)
         self.rows |= {row.position: row for row in outcomes}
+
+    def _outer_calls(self, callee: bytes) -> Iterator[Row]:
+        """Yield the calls inside which an effect or step was called at any depth, unless they were yielded before."""
+        pending = [callee]
+        while pending:
+            links = checked(scan_all(self.reader, OUTER_CALLS + pending.pop()))
+            for outer in {link.record.outer for link in links} - self._outers:
+                self._outers.add(outer)
+                pending.append(outer)
+                yield from checked(scan_all(self.reader, CALLERS + outer))
 
     def _add(self, row: Row) -> None:
         self.rows |= {version.position: version for version in monitoring.read_versions(self.reader, row)}
@@ -223,9 +249,9 @@ class _Plan:
     def _job_of(self, call: Row) -> Row | None:
         return self.reader.get([JOBS + call.record.job])[0]
 
-    def _check_job(self, job: JobRecord) -> None:
+    def _check_job(self, job: JobRecord, content: str = "the content") -> None:
         if job_reading.is_active(job):
-            raise JobConflictError(job.handler, job.op_id, "it still needs the content; let it finish or cancel it")
+            raise JobConflictError(job.handler, job.op_id, f"it still needs {content}; let it finish or cancel it")
         if not is_erased(job) and (waiter := job_reading.find_unfinished_waiter(self.reader, job)):
             problem = f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read its result; let that finish"
             raise JobConflictError(job.handler, job.op_id, problem)

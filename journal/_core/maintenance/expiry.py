@@ -192,7 +192,7 @@ class Expiry:
         used_at: dict[bytes, int] = defaultdict(int)
         for row, finished_at in calls:
             self._deletion.delete(row)
-            if _has_callee(row.record):
+            if _has_callee(row.record) and not row.record.outer:
                 prefix = _callers_prefix(row.record)
                 by_callee[prefix].append(row.record)
                 used_at[prefix] = max(used_at[prefix], finished_at, self._changed_at(row.record))

@@ -1,5 +1,6 @@
 """Erasure on request, and what `App(retention=...)` leaves of the content."""
 
+import asyncio
 import contextlib
 from pathlib import Path
 
@@ -25,7 +26,7 @@ from journal.admin import Admin
 from tests.support.apps import DAY
 from tests.support.journals import accept, leave_failed
 from tests.support.mailer import BY, Mailer
-from tests.support.postgres import sql
+from tests.support.postgres import connect, sql
 from tests.support.rows import commit
 from tests.support.threads import wait_until
 
@@ -158,6 +159,140 @@ def test_direct_call_is_erased_by_key_once_it_is_resolved(mailer: Mailer) -> Non
     assert MARKER not in mailer.content()
 
 
+def erase_and_vacuum(mailer: Mailer, handler: str, job_id: str) -> None:
+    assert is_stored(mailer.location)
+    mailer.admin.erase(handler, job_id, **BY)
+    mailer.app.journal.vacuum()
+
+
+@pytest.mark.parametrize("caller", ["plain", "async", "reuse", "direct"])
+def test_nested_calls_are_erased_with_their_caller_and_do_not_run_again(mailer: Mailer, caller: str) -> None:
+    app = mailer.app
+
+    @app.step(key=lambda user: user)
+    def validate(user: str) -> None:
+        raise ValueError(MARKER)
+
+    @app.step(key=lambda user: user)
+    def register(user: str) -> None:
+        with contextlib.suppress(ValueError):
+            validate(user)
+        mailer.mail(user, mailer.actions["quote"](user, MARKER))
+
+    @app.effect(key=lambda user: user)
+    def enrol(user: str) -> None:
+        register(user)
+
+    @app.effect
+    async def enrol_async(user: str) -> None:
+        await asyncio.gather(asyncio.to_thread(register, user))
+
+    @app.handler
+    async def welcome(user: str) -> None:
+        if caller == "async":
+            await enrol_async(user)
+        else:
+            await asyncio.to_thread(enrol, user)
+
+    mailer.mail("eve", "kept")
+    if caller in ("reuse", "direct"):
+        enrol("bob")
+    if caller == "direct":
+        mailer.admin.erase_effect(("enrol", "bob"), **BY)
+        app.journal.vacuum()
+    else:
+        welcome.submit("bob", id="a")
+        mailer.recover()
+        erase_and_vacuum(mailer, "welcome", "a")
+
+    assert not is_stored(mailer.location)
+    with pytest.raises(EffectPrunedError):
+        mailer.mail("bob", MARKER)
+    assert (mailer.mail("eve", "kept"), mailer.attempts) == ("kept", ["eve", "bob"])
+
+
+@pytest.mark.parametrize("caller", ["job", "worker"])
+def test_calls_of_a_lookup_are_erased(mailer: Mailer, caller: str) -> None:
+    app = mailer.app
+
+    @app.effect(key=lambda user: user)
+    async def enrol(user: str) -> str:
+        raise TimeoutError
+
+    @app.step(key=lambda user: user)
+    async def search(user: str) -> str:
+        return MARKER
+
+    @enrol.reconcile
+    async def find(user: str) -> str:
+        await search(user)
+        return "found"
+
+    @app.handler
+    async def welcome(user: str) -> None:
+        await enrol(user)
+
+    job = welcome.submit("bob", id="a")
+    mailer.recover()
+    if caller == "worker":
+        job.cancel()
+    mailer.recover(100)
+    erase_and_vacuum(mailer, "welcome", "a")
+    assert not is_stored(mailer.location)
+
+
+def test_reused_nested_result_is_erased_once_no_job_needs_it_and_its_link_expires(mailer: Mailer) -> None:
+    @mailer.app.step
+    def notify(user: str) -> None:
+        mailer.mail(user, MARKER)
+
+    @mailer.app.handler
+    def welcome(user: str) -> None:
+        notify(user)
+
+    mailer.text = MARKER
+    other = mailer.run("b", "mail:bob", "wait:approval")
+    welcome.submit("bob", id="a")
+    mailer.recover()
+    with pytest.raises(JobConflictError, match=r"still needs effect \('mail', 'bob'\)"):
+        mailer.admin.erase("welcome", "a", **BY)
+    other.cancel()
+    mailer.admin.erase("welcome", "a", **BY)
+    assert mailer.admin.effect(("mail", "bob")).arguments is None  # type: ignore[union-attr]  # it exists
+
+    mailer.recover(DAY)
+    assert "bob" not in mailer.content()
+    with pytest.raises(EffectPrunedError):
+        mailer.mail("bob", MARKER)
+
+
+def test_result_that_a_nested_call_of_an_unfinished_job_needs_is_not_erased(mailer: Mailer) -> None:
+    app, errors = mailer.app, [ConnectionError()]
+
+    @app.step(key=lambda user: user)
+    def register(user: str) -> str:
+        proof: str = mailer.mail(user, "hello")
+        if errors:
+            raise errors.pop()
+        return proof
+
+    @app.step
+    def notify(user: str) -> str:
+        return register(user)
+
+    @app.handler
+    def welcome(user: str) -> str:
+        return notify(user)
+
+    mailer.run("a", "mail:bob")
+    job = welcome.submit("bob", id="b")
+    mailer.recover()
+    with pytest.raises(JobConflictError, match=r"still needs effect \('mail', 'bob'\)"):
+        mailer.admin.erase("fulfil", "a", **BY)
+    mailer.recover(100)
+    assert job.result() == "hello"
+
+
 def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_job(mailer: Mailer) -> None:
     mailer.run("a")
     entries = [OutboxRow("orders", name, "", 0, b"1", "conflict") for name in "ab"]
@@ -222,3 +357,16 @@ def test_proof_that_was_reported_late_is_erased(postgres_url: str) -> None:
         assert (j.history("mail")[-1].phase, is_stored(postgres_url)) == ("late", True)
         Admin(j).erase_effect("mail", **BY)
         assert (list(j.verify()), is_stored(postgres_url)) == ([], False)
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_refused_message_is_erased_with_its_job(postgres_url: str) -> None:
+    mailer = Mailer(postgres_url)
+    with contextlib.closing(mailer.app):
+        with connect(postgres_url) as connection:
+            mailer.fulfil.job("a").deliver("approval", MARKER, connection=connection)
+        mailer.recover()
+        mailer.run("a")
+        erase_and_vacuum(mailer, "fulfil", "a")
+        assert not is_stored(postgres_url)
