@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from journal._codec.keys import key_text
+from journal._masking import escape
 from journal.errors import Key
 
 _QUOTED_PREFIXES: Final = ("[", '"', "(", "-")
@@ -20,16 +21,6 @@ def format_key(key: Key) -> str:
     if isinstance(key, str) and (not key.isprintable() or key.startswith(_QUOTED_PREFIXES)):
         text = json.dumps(key, ensure_ascii=False)
     return escape(text)
-
-
-def escape(text: str) -> str:
-    """Replace non-printable characters, including newlines, with JSON escapes.
-
-    Stored text is untrusted and could otherwise forge rows or control the terminal. Compact JSON keeps its meaning.
-    """
-    if text.isprintable():
-        return text
-    return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
 
 
 def format_time(nanoseconds: int) -> str:

@@ -23,9 +23,9 @@ from rich.text import Text
 
 import journal
 from journal import Journal, JournalError, Key
+from journal._masking import escape as escape
 from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
 from journal._text import (
-    escape as escape,
     format_count as format_count,
     format_duration as format_duration,
     format_key as format_key,

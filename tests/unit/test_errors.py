@@ -8,7 +8,8 @@ import pytest
 
 from journal import errors
 from journal._limits import TEXT_CHARS_MAX
-from journal.errors import error_text, mask_credentials
+from journal._masking import mask_credentials
+from journal.errors import error_text
 
 RECORD = SimpleNamespace(guarantee="idempotent", proof="SECRET")
 MESSAGES = [
