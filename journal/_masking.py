@@ -1,12 +1,44 @@
 """Makes untrusted text safe to store and show, by masking secrets and escaping control characters."""
 
+import contextlib
 import json
+import logging
 import re
-from typing import Final
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from contextvars import ContextVar
+from datetime import date
+from itertools import islice
+from numbers import Number
+from pathlib import PurePath
+from types import ModuleType
+from typing import Any, Final
+from urllib.parse import quote, quote_plus
+from uuid import UUID
+
+_SECRET_CHARS_MIN: Final = 8
+"""A shorter string would also match ordinary words and numbers."""
+_SECRET_CHARS_MAX: Final = 256
+"""A longer secret is recognized by its start, because an error may quote only that. All text after it is masked."""
+_PARTS_MAX: Final = 10_000
+"""The parts of a call's excluded arguments that are searched for secrets. It bounds the cost of each call."""
+
+_secrets: Final[ContextVar[set[str] | None]] = ContextVar("journal_secrets", default=None)
+"""The secrets of the current job or outermost direct call. All calls in it share the set, as their errors are chained."""
 
 _ASSIGNMENT: Final = r"""(?:\\?["'])?[ ]?[=:][ ]*+"""
 _QUOTED: Final = r"""b?"(?:\\.|[^"\\\n])*+"?|b?'(?:\\.|[^'\\\n])*+'?|\\"[^"\n]*+"?"""
+_SCHEME: Final = r"(?<!postgres)(?<!postgresql):\\?/\\?/"
+"""The end of a URL's scheme. The path of a PostgreSQL URL stays, because it identifies a journal."""
+_URL_REST: Final = r"""[^\s"<>]*[^\s"<>'\\)\],.;:]"""
+"""The rest of a URL, without the punctuation that follows it."""
 _CREDENTIALS: Final = (
+    rf"({_SCHEME})[^\s/?#]*(?=@)",
+    rf"""({_SCHEME}[^\s/?#"]*+[/?#]){_URL_REST}""",
+    # URLs without a host, as in a request line, a Location header, or an error from urllib3.
+    rf"""((?:(?i:\b(?:ur[il]|location)){_ASSIGNMENT}b?["']?|\b(?:GET|HEAD|POST|PUT|PATCH|DELETE) )/){_URL_REST}""",
+    rf"([\w/]\?)(?=[\w%.-]++=){_URL_REST}",
+    rf"((?:Redirect location:|header value:?) )(?:{_QUOTED})",
     r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?s:.*?)(?=-----END|\Z)",
     # A URL's password may contain an unescaped "@" or "/". Digits followed by "/" are a port.
     r"(://[^\s:/]*+:)(?!\d{1,5}/)(?:(?!://)\S)*(?=@)",
@@ -23,21 +55,129 @@ _CREDENTIALS: Final = (
     r"(\b(?:sk-|AKIA|ASIA|AIza|SG\.|eyJ))[\w.-]{16,}+",
     r"(hooks\.slack\.com/services/|api\.telegram\.org/bot)[\w:/-]++",
 )
-"""Patterns for credentials. Group 1 of each match is kept, and the rest is masked.
+"""Patterns for credentials, and for the parts of a URL that can hold one. Group 1 is kept, and the rest is masked.
 
 To keep the running time linear, a pattern must not fail after scanning past the next place at which it could start.
 """
 
 
 def mask_credentials(text: str) -> str:
-    """Replace common forms of credentials with `***`, in linear time.
+    """Replace the secrets that were passed to `hide`, and common forms of credentials, with `***`.
 
-    This covers passwords in URLs, authorization and cookie headers, values of names such as `password` or `api_key`,
-    private keys, and tokens with well-known prefixes. It cannot recognize every secret.
+    This covers all of a URL but its scheme and host, authorization and cookie headers, values of names such as
+    `password` or `api_key`, private keys, and tokens with well-known prefixes. It cannot recognize every secret.
     """
+    # Find everything first, because a secret that is partly masked would no longer be recognized.
+    spans = list(_find_secrets(text))
     for pattern in _CREDENTIALS:  # compiled on first use, to keep the import fast
-        text = re.sub(pattern, r"\1***", text)
-    return text
+        spans += [(match.end(1), match.end()) for match in re.finditer(pattern, text)]
+    kept: list[str] = []
+    position = 0
+    for start, end in sorted(spans):
+        if start > position or not kept:
+            kept.append(text[position:start])
+        position = max(position, end)
+    return "***".join([*kept, text[position:]])
+
+
+def start_hiding() -> None:
+    """Give the current context, which must belong to one job or background lookup alone, its own set of secrets."""
+    _secrets.set(set())
+
+
+@contextlib.contextmanager
+def hiding() -> Iterator[None]:
+    """Keep the secrets that are passed to `hide` until the block ends, or until the enclosing block or job does."""
+    if is_hiding():
+        yield
+        return
+    token = _secrets.set(set())
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+            _secrets.reset(token)
+
+
+def is_hiding() -> bool:
+    """Return whether the current code belongs to a job, or is in a `hiding` block."""
+    return _secrets.get() is not None
+
+
+def hide(values: Iterable[object], public: Iterable[object] = ()) -> None:
+    """Make `mask_credentials` mask the text in some values from now on, except for the strings in `public`."""
+    secrets = _secrets.get()
+    if secrets is not None:
+        found = {text.strip()[:_SECRET_CHARS_MAX] for text in _texts_in(values)}
+        found -= {value for value in public if type(value) is str}
+        secrets.update({text for text in found if len(text) >= _SECRET_CHARS_MIN})
+
+
+def _texts_in(values: Iterable[object]) -> Iterator[str]:
+    """Yield the text of each part of some values, breadth first. This never calls `repr`, which can run a query."""
+    parts: list[tuple[Any, bool]] = [(value, False) for value in values]
+    seen = set()
+    for value, is_private in parts:
+        if (id(value), is_private) in seen:
+            continue
+        seen.add((id(value), is_private))
+        kind = type(value)  # isinstance() would run the code of a proxy object
+        with contextlib.suppress(Exception):  # An unusual value must not fail the call.
+            if issubclass(kind, str):
+                yield str.__str__(value)
+            elif issubclass(kind, bytes | bytearray | memoryview):
+                start = bytes(value[: 4 * _SECRET_CHARS_MAX])  # A character has up to four bytes.
+                yield from (start.decode(errors="replace"), repr(start)[2:-1], start.hex())
+            elif issubclass(kind, Number | UUID | date | PurePath):
+                yield str(value)
+            else:
+                parts += islice(_parts_of(value, is_private), max(0, _PARTS_MAX - len(parts)))
+
+
+def _parts_of(value: Any, is_private: bool) -> Iterator[tuple[Any, bool]]:
+    """Yield the items or attributes of a value, each with whether it was reached through a private attribute.
+
+    An object in a private attribute is not searched. It is usually a client's machinery, and leads to much of the heap.
+    """
+    kind = type(value)
+    if issubclass(kind, Mapping):
+        for key, item in value.items():
+            if type(key) is not str or not re.fullmatch(r"[A-Za-z_-]+", key):  # A field's name is no secret.
+                yield key, is_private
+            yield item, is_private
+    elif issubclass(kind, list | tuple | set | frozenset | deque):
+        yield from ((item, is_private) for item in value)
+    elif not is_private and not issubclass(kind, type | ModuleType | logging.Logger):
+        state: Any = object.__getstate__(value)
+        if not isinstance(state, tuple):  # With slots, it is a pair of the other attributes and the slots.
+            state = (state,)
+        for attributes in filter(None, state):
+            yield from ((item, name.startswith("_")) for name, item in attributes.items())
+
+
+def _find_secrets(text: str) -> Iterator[tuple[int, int]]:
+    """Yield the start and end of each secret in a text, even if it was escaped once or twice."""
+    for secret in list(_secrets.get() or ()):
+        if not all(word in text for word in re.findall(r"[A-Za-z0-9]+", secret)):
+            continue  # A shortcut: no escape changes a letter or a digit.
+        data = secret.encode(errors="replace")
+        forms = {twice for once in _escaped(secret) for twice in _escaped(once)}
+        for form in forms | {quote(data), quote(data, safe=""), quote_plus(data)}:
+            end = 0
+            while (start := text.find(form, end)) >= 0:
+                end = start + len(form)
+                if len(secret) == _SECRET_CHARS_MAX:
+                    end = len(text)
+                yield start, end
+
+
+def _escaped(text: str) -> set[str]:
+    """Return a text as it is, and as it appears inside a string literal of Python or JSON."""
+    literals = [repr(text), ascii(text), repr(text.encode(errors="replace"))[1:]]
+    forms = {literal[1:-1] for literal in literals}
+    # Python escapes an apostrophe only if the whole string also has a quotation mark.
+    forms |= {re.sub(r"(?<!\\)'", r"\\'", form) for form in forms}
+    return forms | {text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]}
 
 
 def escape(text: str) -> str:

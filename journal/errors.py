@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from journal._limits import OLDEST_FORMAT_VERSION, TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
-from journal._masking import mask_credentials
+from journal._masking import escape, mask_credentials
 
 Key = str | UUID | tuple[str | int | UUID, ...]
 """An effect's identity: a string, or a non-empty tuple of strings and integers.
@@ -808,9 +808,9 @@ class JournalUnavailableError(_HandleError):
 def error_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
     """Format an exception as `Type: text`, with secrets removed, so that it can be stored or logged.
 
-    Common forms of credentials are masked first. Then `redact`, the application's own function, can remove more. If
-    that raises or does not return a string, only the type is returned. The result has at most `TEXT_CHARS_MAX`
-    characters, and can be encoded as UTF-8.
+    Excluded arguments, URLs and common forms of credentials are masked first. Then `redact`, the application's own
+    function, can remove more. If that raises or does not return a string, only the type is returned. The result has at
+    most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8.
     """
     name = type(error).__name__
     text = mask_credentials(_safe_str(error)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
@@ -829,13 +829,14 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
 def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
     """Format an exception's traceback as Python does, but with secrets removed, so that it can be stored or logged.
 
-    Each message is cleaned by `error_text`. Source lines, local values and the frames of this library are left out. If
-    the text is longer than `TRACEBACK_CHARS_MAX` characters, its middle is cut.
+    Each message is cleaned by `error_text`, and escaped so that it cannot start a line. Source lines, local values and
+    the frames of this library are left out. If the text is longer than `TRACEBACK_CHARS_MAX` characters, its middle is
+    cut.
     """
-    text = "\n".join(_format_chain(error, redact, set())).encode("utf-8", "backslashreplace").decode()
+    text = "\n".join(map(escape, _format_chain(error, redact, set())))
     if len(text) <= TRACEBACK_CHARS_MAX:
         return text
-    cut = "\n  [...]\n"
+    cut = "\n  [...] "
     half = (TRACEBACK_CHARS_MAX - len(cut)) // 2
     return text[:half] + cut + text[-half:]
 

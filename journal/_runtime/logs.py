@@ -14,6 +14,7 @@ import structlog  # Not on first use: a child that is forked during an import wo
 from journal import _records
 from journal._codec.keys import decode_key, encode_key, key_text
 from journal._core.maintenance.entries import app_event, describe
+from journal._masking import escape
 from journal._store import Receipt
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 
@@ -52,6 +53,8 @@ class EventLog:
         if self.is_enabled(_LEVELS[level]):
             with contextlib.suppress(Exception):
                 fields = {name: value for name, value in fields.items() if value is not None}
+                for name in fields.keys() & {"error", "reason"}:  # Another system may have written the text.
+                    fields[name] = escape(fields[name])
                 if "key" in fields:
                     fields["key"] = key_text(decode_key(encode_key(fields["key"])))
                 getattr(self._logger, level)(event, journal_id=self._journal_id, **fields)

@@ -267,8 +267,8 @@ class App:
             limit: A limit from `App.limit` or `Limit.by`, or a list of them. A call starts only when all of them have
                 room.
             exclude: The names of arguments that must not be stored, such as clients and secrets. All other arguments
-                are stored, and a later call with the same key but other values raises `EffectConflictError`. An
-                excluded `str` of 8 or more characters is also masked in stored and logged error text.
+                are stored, and a later call with the same key but other values raises `EffectConflictError`. Text
+                of 8 or more characters in an excluded argument is also masked in stored and logged error text.
 
         Raises:
             TypeError: An annotation cannot be stored, or `key` or `exclude` names an unknown argument.

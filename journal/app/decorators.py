@@ -25,6 +25,7 @@ from journal._core.jobs.supervisors import RunTimeoutError
 from journal._core.requests import Context, Log, Steps
 from journal._core.validation import check_function, wrapped_by
 from journal._limits import VALUE_BYTES_MAX
+from journal._masking import hide
 from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
 from journal.app import scope
@@ -42,9 +43,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 Arguments = dict[str, Any]
 
-_SECRET_CHARS_MIN: Final = 8
-"""A shorter string would also match ordinary words and numbers."""
 _LARGE_RESULT: Final = "_journal_large_result"
+_NO_SECRETS: Final = "_journal_no_secrets"
 
 
 class Effect(Protocol[P, R_co]):
@@ -175,11 +175,10 @@ class StepDefinition:
             )
         return (execution.job.handler, execution.job.epoch, execution.job.op_id, name, *parts)
 
-    def _hide_secrets(self, arguments: Arguments, ctx: Context) -> Context:
-        """Return a context that also masks this call's excluded arguments in error text."""
-        if not self._excluded:
-            return ctx
-        return replace(ctx, redact=_SecretMask([arguments[name] for name in self._excluded], ctx.redact))
+    def _hide_secrets(self, arguments: Arguments) -> None:
+        """Mask a call's excluded arguments in error text, until the job or the outermost direct call ends."""
+        if self._excluded and not hasattr(self.function.call, _NO_SECRETS):
+            hide([arguments[name] for name in self._excluded], public=[arguments[name] for name in self.stored])
 
     def _check_caller(self) -> Steps[None]:
         """Warn if a plain function blocks an event loop. If it wraps an `async def`, the caller expects a coroutine."""
@@ -195,16 +194,16 @@ class StepDefinition:
             yield Log("warning", "event_loop_blocked", {self.policy.kind: self.function.name, "advice": advice})
 
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
-        ctx = self._hide_secrets(arguments, session.ctx)
-        call = self._new_step(ctx, self._key_for(arguments, None), run, arguments)
+        self._hide_secrets(arguments)
+        call = self._new_step(session.ctx, self._key_for(arguments, None), run, arguments)
         yield from self._check_caller()
-        yield from direct.link_nested(ctx, self.policy, call.encoded_key, scope.outer_call.get())
+        yield from direct.link_nested(session.ctx, self.policy, call.encoded_key, scope.outer_call.get())
         return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
 
     def _call_in_job(
         self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
     ) -> Steps[Any]:
-        execution.ctx = self._hide_secrets(arguments, execution.ctx)
+        self._hide_secrets(arguments)
         run = self._limit_time(run, execution, self._run_timeout, may_cancel=True)
         call = self._new_step(execution.ctx, self._key_for(arguments, execution), run, arguments)
         yield from self._check_caller()
@@ -310,9 +309,10 @@ class EffectDefinition(StepDefinition):
         return ctx.grace if self._grace is None else self._grace
 
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
+        self._hide_secrets(arguments)
         key = self._key_for(arguments, None)
         encoded, request = self._encode(arguments)
-        call = self._new_call(self._hide_secrets(arguments, session.ctx), key, run, arguments.__getitem__, request)
+        call = self._new_call(session.ctx, key, run, arguments.__getitem__, request)
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
         yield from self._check_caller()
@@ -323,9 +323,10 @@ class EffectDefinition(StepDefinition):
     def _call_in_job(
         self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
     ) -> Steps[Any]:
+        self._hide_secrets(arguments)
         key = self._key_for(arguments, execution)
         encoded, request = self._encode(arguments)
-        ctx = execution.ctx = self._hide_secrets(arguments, execution.ctx)
+        ctx = execution.ctx
         seconds = self._run_timeout or ctx.run_timeout
         run = self._limit_time(run, execution, seconds, may_cancel=self._guarantee is IDEMPOTENT)
         call = self._new_call(ctx, key, run, arguments.__getitem__, request)
@@ -433,24 +434,11 @@ def allow_large_result(function: F) -> F:
     return function
 
 
+def without_secrets(function: F) -> F:
+    """Declare that a function's excluded arguments are an integration's own context, which error text may quote."""
+    setattr(function, _NO_SECRETS, True)
+    return function
+
+
 def _split(arguments: bytes) -> dict[str, msgspec.Raw]:
     return msgspec.json.decode(arguments, type=dict[str, msgspec.Raw])
-
-
-class _SecretMask:
-    """A `redact` function that masks the strings among some values, and then applies another `redact` function."""
-
-    def __init__(self, values: list[Any], redact: Callable[[str], str] | None) -> None:
-        self.secrets: set[str] = {
-            value for value in values if isinstance(value, str) and len(value) >= _SECRET_CHARS_MIN
-        }
-        self.redact: Callable[[str], str] | None = redact
-        if isinstance(redact, _SecretMask):  # Merge them, because a job can make more calls than the recursion limit.
-            self.secrets |= redact.secrets
-            self.redact = redact.redact
-
-    def __call__(self, text: str) -> str:
-        """Return the masked text."""
-        for secret in sorted(self.secrets, key=len, reverse=True):
-            text = text.replace(secret, "***").replace(repr(secret)[1:-1], "***")
-        return text if self.redact is None else self.redact(text)

@@ -18,6 +18,7 @@ import msgspec
 from journal._core.jobs.execution import Execution
 from journal._core.jobs.replay import Turn
 from journal._core.requests import Steps, Suspended
+from journal._masking import hiding, start_hiding
 from journal.app.functions import mark_async
 from journal.app.session import Session, Sessions
 from journal.app.tasks import HandlerTasks
@@ -211,6 +212,7 @@ def enter_job(scope: JobScope) -> None:
     """Make the current task or thread that of a handler. The worker gives each execution its own context."""
     scope.main = current_task() or threading.get_ident()
     _current.set(scope)
+    start_hiding()
 
 
 def job_scope(sessions: Sessions) -> JobScope | None:
@@ -271,7 +273,8 @@ def call(sessions: Sessions, in_job: JobBuild, direct: DirectBuild) -> Any:
         return scope.call(in_job)
     try:
         session = sessions.get()
-        return session.run(direct(session))
+        with hiding():
+            return session.run(direct(session))
     except Exception as error:
         mark_escaped(error)
         raise
@@ -287,7 +290,8 @@ def call_async(sessions: Sessions, name: str, in_job: JobBuild, direct: DirectBu
 async def _call_directly(sessions: Sessions, direct: DirectBuild) -> Any:
     try:
         session = await sessions.get_async()
-        return await session.runtime.driver().run_detached(direct(session))
+        with hiding():
+            return await session.runtime.driver().run_detached(direct(session))
     except Exception as error:
         mark_escaped(error)
         raise

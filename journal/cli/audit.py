@@ -146,10 +146,11 @@ def _audit_providers(target: str, since: str, until: str | None, as_json: bool) 
     with common.handle_errors(), progress("comparing", hidden=as_json):
         try:
             findings = list(app.audit(*period))
-        except (JournalError, ValueError):
+        except JournalError:
             raise
         except Exception as error:  # noqa: BLE001 - an uncaught one would exit with 1, which means findings
-            common.fail(f"the audit did not finish: {error_text(error)}")
+            redact = app._options.get("redact")  # noqa: SLF001 - private to users
+            common.fail(f"the audit did not finish: {error_text(error, redact)}")
     for finding in findings:
         if as_json:
             common.print_json(msgspec.to_builtins(finding, enc_hook=repr))  # A proof can be any object.

@@ -6,6 +6,7 @@ Requires the `http` extra.
 from __future__ import annotations
 
 import contextlib
+import logging
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -13,6 +14,7 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
+from journal._masking import hide, is_hiding, mask_credentials
 from journal._runtime.attempts import use_helper
 from journal.errors import mark_misuse, mark_unsent
 
@@ -102,6 +104,8 @@ class _Exchange:
         if request.headers.get(_HEADER, self._key) != self._key:
             problem = f"{helper}() sets the header {_HEADER}, but the request has another"
             raise mark_misuse(NotPerformed(f"{problem}; remove it, or use the client directly"))
+        url = request.url
+        hide([url.path, url.raw_path.decode(), *url.params.values()])  # A response may quote them.
         self.request = _copy(request)
         self.request.headers[_HEADER] = self._key
         self._next_trace = request.extensions.get("trace")
@@ -150,7 +154,9 @@ class _Exchange:
     def check(self, response: httpx.Response) -> httpx.Response:
         """Return a successful response, and raise for any other."""
         self._raise_if_refused(response)
-        response.raise_for_status()
+        if not response.is_success:  # The message from `raise_for_status` has the URL and the `Location` header.
+            message = f"{self.request.url.host} answered with status {response.status_code}"
+            raise httpx.HTTPStatusError(message, request=self.request, response=response)
         self._attempt.has_acted = True
         return response
 
@@ -171,7 +177,8 @@ class _Exchange:
             raise RetryAfter(_retry_seconds(response))
         message = f"{self.request.url.host} refused the request with status {response.status_code}"
         with contextlib.suppress(httpx.ResponseNotRead):
-            message += f": {response.text[:_BODY_CHARS_MAX]!r}"
+            body = mask_credentials(response.text[: 32 * _BODY_CHARS_MAX])  # A truncated secret might not be found.
+            message += f": {body[:_BODY_CHARS_MAX]!r}"
         raise Rejected(message, request=self.request, response=response)
 
 
@@ -190,6 +197,16 @@ def _check_arguments(helper: str, client: object, client_type: type, request: ob
         if _INVALID_HEADER_VALUE.search(value):  # The value may be a secret.
             problem = f"the header {name.decode('latin-1')!r} has a line break, a NUL or surrounding whitespace"
             raise mark_unsent(ValueError(f"{problem}; strip its value"))
+
+
+def _mask_request_line(record: logging.LogRecord) -> bool:
+    """Mask the URL in the line that httpx logs for each request, if a job, effect or step has made the request."""
+    if is_hiding():
+        record.msg, record.args = mask_credentials(record.getMessage()), ()
+    return True
+
+
+logging.getLogger("httpx").addFilter(_mask_request_line)
 
 
 def _copy(request: httpx.Request) -> httpx.Request:

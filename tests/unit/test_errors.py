@@ -89,7 +89,8 @@ def test_credential_is_masked(template: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "http://localhost:8000/users/ann@example.com",
+        "postgresql://localhost:8000/ann@example.com",
+        "cannot reach 'https://example.com/', or read /var/orders",
         "max_tokens: 5, key='k'",
         "Basic authentication failed",
         "password is wrong",
@@ -102,7 +103,20 @@ def test_ordinary_text_is_not_masked(text: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "unit", ["a", "://a:", "://", "token ", "token='", "Bearer ", "eyJ-", "-----BEGIN PRIVATE KEY-----"]
+    "unit",
+    [
+        "a",
+        "://a:",
+        "://",
+        "token ",
+        "token='",
+        "Bearer ",
+        "eyJ-",
+        "-----BEGIN PRIVATE KEY-----",
+        "a?",
+        "://a/.",
+        "url: ",
+    ],
 )
 def test_masking_finishes_on_repetitive_text(unit: str) -> None:
     """A quadratic pattern would exceed the test timeout."""

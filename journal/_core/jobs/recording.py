@@ -33,7 +33,7 @@ class Recorder:
     """Writes the records of a direct call. `Execution` extends it for jobs.
 
     Attributes:
-        ctx: The app's context, whose `redact` also masks the excluded arguments that were seen so far.
+        ctx: The app's context.
         calls: The last known record of each call.
         claim: The claim of the job, or `None` for a direct call.
     """

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from journal._core.jobs.changes import Ending
 from journal._job_keys import DEATHS_OF_SUSPECT
+from journal._masking import start_hiding
 from journal._runtime.threads import ThreadCall
 from journal.app.session import Session
 from journal.app.worker.runner import Runner
@@ -167,6 +168,7 @@ class Slots:
         try:
             with contextlib.ExitStack() as stack:
                 if task.runner is None:
+                    start_hiding()
                     for hook in task.session.registry.lookup_hooks:
                         stack.enter_context(hook())
                 yield

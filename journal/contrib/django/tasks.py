@@ -19,7 +19,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from journal import Handler, JobInfo, JobNotFoundError, JournalError, NotPerformed
 from journal.admin import Admin, JobDetail
-from journal.app.decorators import allow_large_result
+from journal.app.decorators import allow_large_result, without_secrets
 from journal.contrib.django import get_app, submit
 from journal.errors import traceback_text
 
@@ -178,6 +178,7 @@ def _declare_effects() -> dict[bool, Any]:
 
 
 @allow_large_result
+@without_secrets
 def _run(job: JobInfo) -> Any:
     """Call a task. Return its result or its exception, since both are final."""
     try:

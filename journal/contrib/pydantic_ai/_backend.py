@@ -16,7 +16,7 @@ from pydantic_core import to_jsonable_python
 
 from journal import App, EffectFailedError, Found, Retry, current_attempt
 from journal._core.jobs.reading import info_of
-from journal.app.decorators import allow_large_result
+from journal.app.decorators import allow_large_result, without_secrets
 from journal.app.scope import require_job
 from journal.contrib.pydantic_ai import _rejections, _tools
 from journal.contrib.pydantic_ai._names import ToolNames
@@ -55,11 +55,13 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         options: dict[str, Any] = {"key": lambda key: key, "retry": retry}
 
         @app.step(name=f"{name}.step", permanent=_rejections.ModelRejectedError, exclude=["key", "body"], **options)
+        @without_secrets
         async def step(key: Key, body: Body) -> Any:  # noqa: ARG001 - for key=
             return await body()
 
         @app.effect(name=f"{name}.tool", grace=grace, exclude=["key", "body", "call"], **options)
         @allow_large_result
+        @without_secrets
         async def tool(key: Key, body: Body, call: Any, arguments: Any) -> Any:  # noqa: ARG001 - for lookups and operators
             with _tools.watching(call, await self._reported_error()):
                 return {_ENCODED: await body()}
