@@ -95,7 +95,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
         forget_after: The option of the app, in nanoseconds.
         helpers: The names of the helpers from `journal.contrib` that were called.
         confirm: Set by a helper, and called after `run` has returned. It raises if the effect has not taken place.
-        has_acted: Set by a helper whose request has succeeded.
+        has_acted: Set by a helper before its request can take effect, and cleared only if the request is refused.
     """
 
     entry: EffectEntry

@@ -31,6 +31,10 @@ __all__ = ["Rejected", "send", "send_async"]
 _HEADER: Final = "Idempotency-Key"
 _INVALID_HEADER_VALUE: Final = re.compile(rb"[\0\r\n\f\v]|^\s|\s$")
 _CONNECT_ERRORS: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.ProxyError, httpx.PoolTimeout)
+_PLAIN_TRANSPORTS: Final = (httpx.HTTPTransport, httpx.AsyncHTTPTransport)
+"""These report every transmission to the `trace` extension."""
+_TEST_TRANSPORTS: Final = (httpx.MockTransport, httpx.ASGITransport, httpx.WSGITransport)
+"""These report nothing, but never repeat a request."""
 _RETRY_AFTER_SECONDS: Final = 5
 """The pause after a 429 that names none. It spares the server, and is shorter than most rate limit windows."""
 _BODY_CHARS_MAX: Final = 200
@@ -54,7 +58,8 @@ def send(client: httpx.Client, request: httpx.Request) -> httpx.Response:
     whether it is safe to repeat, so let it propagate.
 
     An effect can make only one such call. Redirects are not followed. The client may resend the request by itself only
-    after a refusal, such as a 401.
+    after a refusal, such as a 401. If a transport or an authentication drops the request's `trace` extension, its
+    earlier tries cannot be seen, so the outcome of any failure is unknown.
 
     Raises:
         NotPerformed: No connection could be made, so nothing was sent. This is detected only with httpx's own
@@ -110,8 +115,8 @@ class _Exchange:
         self.request.headers[_HEADER] = self._key
         self._next_trace = request.extensions.get("trace")
         self._is_traced = False
+        self._transport_type = type(getattr(client, "_transport", None))
         self._is_opening_tunnel = False
-        self._may_be_performed = False
 
     def trace(self, event: str, details: dict[str, Any]) -> None:
         self._observe(event, details)
@@ -126,16 +131,16 @@ class _Exchange:
     def _observe(self, event: str, details: dict[str, Any]) -> None:
         self._is_traced = True
         if event.endswith(".send_request_headers.started"):
-            if self._may_be_performed:
+            if self._attempt.has_acted:
                 raise RuntimeError(
                     "the HTTP client tried to repeat a request that may have been performed; turn off its retries"
                 )
             self._is_opening_tunnel = details["request"].method == b"CONNECT"
-            self._may_be_performed = not self._is_opening_tunnel
+            self._attempt.has_acted = not self._is_opening_tunnel
         elif event.endswith(".receive_response_headers.complete") and not self._is_opening_tunnel:
             # The status has different places in the values for HTTP/1.1 and HTTP/2.
             status = next(part for part in details["return_value"] if isinstance(part, int))
-            self._may_be_performed = not _is_refusal(status)
+            self._attempt.has_acted = not _is_refusal(status)
 
     @contextlib.contextmanager
     def explaining_errors(self) -> Iterator[None]:
@@ -143,7 +148,7 @@ class _Exchange:
         try:
             yield
         except _CONNECT_ERRORS as error:
-            if self._was_never_sent(error):
+            if self._has_no_open_transmission(error.request, _PLAIN_TRANSPORTS):
                 raise NotPerformed(f"cannot connect to {error.request.url.host}: {error!r}") from error
             raise
         except httpx.HTTPStatusError as error:  # An event hook has called raise_for_status().
@@ -160,18 +165,24 @@ class _Exchange:
         self._attempt.has_acted = True
         return response
 
-    def _was_never_sent(self, error: httpx.TransportError) -> bool:
-        if self._may_be_performed:
-            return False
-        # Another transport may also raise ConnectError for a connection that broke later. There is no trace event while
-        # a request waits for the pool, or while the authentication fetches a token.
-        return self._is_traced or isinstance(error, httpx.PoolTimeout) or not self._is_own(error.request)
+    def _has_no_open_transmission(self, last: httpx.Request, trusted: tuple[type, ...]) -> bool:
+        """Return whether every transmission is known, and none of them may have been performed.
+
+        A trace without events proves that only for the `trusted` types of transport. There is no event while a request
+        waits for the pool, or while the authentication fetches a token.
+        """
+        if self._is_own(last) and last.extensions.get("trace") not in (self.trace, self.trace_async):
+            return False  # The authentication has built another request.
+        is_watched = self._is_traced or self._transport_type in trusted
+        return is_watched and not self._attempt.has_acted
 
     def _is_own(self, request: httpx.Request) -> bool:
         return bool(request.headers.get(_HEADER) == self._key)
 
     def _raise_if_refused(self, response: httpx.Response) -> None:
-        if self._may_be_performed or not _is_refusal(response.status_code):
+        if not _is_refusal(response.status_code):
+            return
+        if not self._has_no_open_transmission(response.request, _PLAIN_TRANSPORTS + _TEST_TRANSPORTS):
             return
         if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
             raise RetryAfter(_retry_seconds(response))

@@ -43,30 +43,30 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
         message: A message with a `From` header, and with one address in `To`, `Cc` and `Bcc` together.
 
     Raises:
-        NotPerformed: The server refused the message, or something failed before all of it was sent. Also raised for a
+        NotPerformed: The server refused the message, or something failed before its last line. Also raised for a
             message with several addresses, because a server can accept it for only some of them.
         smtplib.SMTPRecipientsRefused: The server refused the address with a 5xx status. This error is also a
             `NotPerformed`, so the effect is retried unless you list it in `permanent`.
-        smtplib.SMTPException: The whole message was sent but got no valid reply, so it may or may not be delivered.
+        smtplib.SMTPException: The whole message may have been sent, but got no valid reply. It may be delivered.
         RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
             `sql.once`.
     """
     attempt = use_helper("smtp.send")
     _check_connection(connection)
-    has_sent_dot = False
     try:
         mail = _prepare(message, current_attempt().idempotency_key)
         with _opened(connection) as client:
             _transmit(client, mail)
-            has_sent_dot = True
+            attempt.has_acted = True  # Before the write, because an exception can arrive after the server has the dot.
+            client.send(b".\r\n")
             _check_reply(client.getreply(), "the message", 250)
     except _RefusedError as error:
+        attempt.has_acted = False
         raise error.public from None
     except Exception as error:
-        if has_sent_dot:
+        if attempt.has_acted:
             raise
         raise NotPerformed(f"the message was not sent: {type(error).__name__}: {error}") from error
-    attempt.has_acted = True
     return mail.message_id
 
 
@@ -161,7 +161,7 @@ def _left_ready(client: smtplib.SMTP) -> Iterator[None]:
 
 
 def _transmit(client: smtplib.SMTP, mail: _Mail) -> None:
-    """Send everything up to the final dot. `sendmail` raises the same error for a failure before and after that."""
+    """Send everything but the final dot. `sendmail` raises the same error for a failure before and after that."""
     client.ehlo_or_helo_if_needed()
     options = []
     if mail.needs_utf8:
@@ -173,7 +173,7 @@ def _transmit(client: smtplib.SMTP, mail: _Mail) -> None:
     _check_reply(client.docmd("DATA"), "the DATA command", 354)
     # Some servers also accept a dot between bare line feeds as the end of the message.
     lines = [re.sub(rb"^\.", b"..", line) for line in mail.content.splitlines()]
-    client.send(b"\r\n".join([*lines, b".", b""]))
+    client.send(b"\r\n".join([*lines, b""]))
 
 
 def _check_recipient(reply: tuple[int, bytes], recipient: str) -> None:

@@ -462,3 +462,55 @@ def test_invalid_argument_is_an_error_and_a_retry_sends_once(
         app.recover()
 
     assert (job.info().status, server.bodies) == ("completed", [b"order"])
+
+
+def test_declared_error_after_the_request_is_an_unknown_outcome(app: App, server: Server) -> None:
+    @app.effect(key=lambda: 1, not_performed=httpx.TransportError)
+    def ship() -> None:
+        with httpx.Client(verify=TLS) as client:
+            http.send(client, client.build_request("POST", server.url))
+
+    server.script = ["close after the body"]
+    with pytest.raises(EffectUnresolvedError):
+        ship()
+
+
+class Untraced(Retrying):
+    """Reports nothing about its tries, like a transport that is not based on httpcore."""
+
+    def handle_request(self, request: httpx.Request) -> httpx.Response:
+        return super().handle_request(rebuild(request))
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        return await super().handle_async_request(rebuild(request))
+
+
+class Resigning(httpx.Auth):
+    """Sends a new request with the same content, and another if that fails."""
+
+    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+        if not (yield rebuild(request)).is_success:
+            yield rebuild(request)
+
+
+def rebuild(request: httpx.Request) -> httpx.Request:
+    return httpx.Request(request.method, request.url, headers=request.headers, content=request.content)
+
+
+@pytest.mark.parametrize("option, kind", [("transport", Untraced), ("auth", Resigning)])
+def test_refusal_proves_nothing_if_earlier_tries_cannot_be_seen(
+    post: Post, server: Server, option: str, kind: type
+) -> None:
+    server.script = [500, 429]
+
+    assert type(post(**{option: kind()})) is httpx.HTTPStatusError
+
+
+def test_unreachable_token_server_proves_nothing_with_an_unknown_transport(post: Post, server: Server) -> None:
+    server.script = [500, 500]
+
+    assert type(post(transport=Untraced(), auth=Token(unreachable(), is_eager=False))) is httpx.ConnectError
+
+
+def test_refusal_by_a_mock_transport_counts(post: Post) -> None:
+    assert type(post(transport=httpx.MockTransport(lambda _: httpx.Response(429)))) is RetryAfter

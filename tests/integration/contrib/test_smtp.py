@@ -357,3 +357,27 @@ def test_declared_error_after_the_message_is_an_unknown_outcome(app: App, server
 
     with pytest.raises(EffectUnresolvedError):
         greet()
+
+
+def test_exception_after_the_last_write_is_an_unknown_outcome(send: Send, server: Server) -> None:
+    class Limited(smtplib.SMTP):
+        def send(self, s: Any) -> None:
+            super().send(s)
+            if isinstance(s, bytes) and s.endswith(b".\r\n"):
+                self.getreply()
+                raise RuntimeError("time limit")  # As a signal handler does.
+
+    with pytest.raises(EffectUnresolvedError):
+        send(new_message(), lambda: Limited(server.hostname, server.port, "localhost"))
+
+    assert len(server.envelopes) == 1
+
+
+def test_declared_error_instead_of_the_final_reply_is_an_unknown_outcome(app: App, server: Server) -> None:
+    @app.effect(key=lambda: 1, not_performed=OSError)
+    def mail() -> str:
+        return smtp.send(server.connect, new_message())
+
+    server.faults = {FINAL: "disconnect"}
+    with pytest.raises(EffectUnresolvedError):
+        mail()
