@@ -18,7 +18,7 @@ from journal import App, EffectFailedError, Found, Retry, current_attempt
 from journal._core.jobs.reading import info_of
 from journal.app.decorators import allow_large_result, without_secrets
 from journal.app.scope import require_job
-from journal.contrib.pydantic_ai import _rejections, _tools
+from journal.contrib.pydantic_ai import _functions, _rejections, _tools
 from journal.contrib.pydantic_ai._names import ToolNames
 from journal.contrib.pydantic_ai._runs import Key, Runs
 from journal.errors import mark_misuse
@@ -63,8 +63,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         @allow_large_result
         @without_secrets
         async def tool(key: Key, body: Body, call: Any, arguments: Any) -> Any:  # noqa: ARG001 - for lookups and operators
-            with _tools.watching(call, await self._reported_error()):
-                return {_ENCODED: await body()}
+            return {_ENCODED: await _tools.run(call, body, await self._reported_error())}
 
         if lookups:
             tool.reconcile(self._look_up)
@@ -76,6 +75,10 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
         if scope.execution not in self._runs:
             self._runs[scope.execution] = Runs(self._name, info_of(scope.execution.claim), scope.main)
         return self._runs[scope.execution]
+
+    def check_functions(self, ctx: RunContext[Any]) -> None:
+        """Raise `UserError` if a run has a function that is neither recorded nor repeatable."""
+        self._names.note(_functions.check_run(self._app, ctx, self._repeatable))
 
     def bind(self, operation: Any) -> Any:
         """Return the function that runs an operation through `execute`."""

@@ -11,6 +11,7 @@ from typing import Any
 from pydantic_ai import RunContext, UserError, durable_exec
 
 from journal import App, Retry
+from journal.contrib.pydantic_ai import _functions
 from journal.contrib.pydantic_ai._backend import Backend, Body
 from journal.contrib.pydantic_ai._waits import Waiter
 from journal.errors import mark_misuse
@@ -28,6 +29,8 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
     Args:
         app: The app whose handlers run the agent.
         repeatable: The names of tools that are safe to run again, such as searches. They are recorded as steps.
+            Also the names of the functions and classes that cannot be recorded, such as output functions and hooks.
+            Those run again in each replay, and a run in a job is refused unless all of them are listed.
         reconcile: Maps a tool's name to a function that finds out whether an interrupted call happened. The function
             takes the `RunContext` and then the tool's arguments by name, and may be `async def`. It returns the tool's
             result, raises `NotPerformed` to run the tool again, or returns `None` if it cannot tell.
@@ -56,6 +59,7 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         grace: float | timedelta | None = None,
         **options: Any,
     ) -> None:
+        _functions.check_internals()
         super().__init__(**options)
         names = {repeatable} if isinstance(repeatable, str) else set(repeatable)
         self._app = app
@@ -115,6 +119,12 @@ class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):
         Only Pydantic AI calls this. To send the answer, use `resolve_external_event`.
         """
         return Waiter(self._app, self._backend)
+
+    def _prepare_run_context(self, ctx: RunContext[Any]) -> None:
+        """Refuse a run with unrecorded functions. Pydantic AI calls this before the run's first hook."""
+        if self.in_durable_context:
+            self._backend.check_functions(ctx)
+        super()._prepare_run_context(ctx)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Body) -> Any:
         """Perform one agent run, such as a call of `agent.run()`, and return its result. Pydantic AI calls this.

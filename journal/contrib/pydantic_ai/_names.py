@@ -18,9 +18,13 @@ class ToolNames:
     def __init__(self, configured: Iterable[str]) -> None:
         self._unseen = set(configured)
 
+    def note(self, names: Iterable[str]) -> None:
+        """Note names that the agent has."""
+        self._unseen.difference_update(names)
+
     def note_listing(self, toolset_kind: str, listing: Any) -> None:
         """Note the recorded list of tools of an MCP or dynamic toolset."""
-        self._unseen.difference_update(listing["tools"] if toolset_kind == "dynamic" else listing)
+        self.note(listing["tools"] if toolset_kind == "dynamic" else listing)
 
     def warn_once(self, agent: Any) -> None:
         """Log the names that match no tool. Call it after the toolsets have been listed."""

@@ -11,7 +11,7 @@ import contextlib
 import dataclasses
 import functools
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from typing import Any, Final, TypeGuard
 
@@ -20,9 +20,18 @@ from pydantic_ai import FunctionToolset, ModelRetry
 from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
 from journal import EffectEvent, NotPerformed
+from journal._imports import is_instance
 
 _REFUSALS: Final = (-32601, -32602)
 """The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""
+_ANSWERS: Final = (
+    "tool_return",
+    "tool_content_result",
+    "tool_return_with_raw_content",
+    "approval_required",
+    "call_deferred",
+)
+"""The kinds of outcome that cannot stand for a lost answer."""
 
 
 class ToolOutcomeUnknownError(Exception):
@@ -57,23 +66,23 @@ def install(toolset_kind: str) -> None:
             _wrap(MCPToolset)
 
 
-@contextlib.contextmanager
-def watching(params: Any, reported: str | None) -> Iterator[None]:
-    """Apply the wrappers to a call. Raise `NotPerformed` if it fails before the tool starts, as in connecting to MCP.
-
-    `reported` is the result of `reported_error`.
-    """
-    toolset = getattr(getattr(params, "tool", None), "toolset", None)
-    would_see_start = getattr(getattr(toolset, "call_tool", None), "__func__", None) in _wrappers
-    token = _current.set(call := _Call(reported))
-    try:
-        yield
-    except Exception as error:
-        if would_see_start and not call.has_started:
-            raise NotPerformed(f"tool {params.name!r} was not called: {error}") from error
-        raise
-    finally:
-        _current.reset(token)
+async def run(params: Any, body: Callable[[], Awaitable[Any]], reported: str | None) -> Any:
+    """Run a tool's call with the wrappers, and return its encoded outcome. `reported` is from `reported_error`."""
+    toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)  # A dynamic toolset's call has none.
+    async with contextlib.AsyncExitStack() as stack:
+        if is_instance(toolset, "pydantic_ai.mcp", "MCPToolset"):
+            try:
+                await stack.enter_async_context(toolset)  # `body` then shares this connection.
+            except Exception as error:
+                raise NotPerformed(f"tool {params.name!r} was not called: {error}") from error
+        stack.callback(_current.reset, _current.set(call := _Call(reported)))
+        outcome = await body()
+    if toolset is not None and not call.has_started and outcome["kind"] not in _ANSWERS:
+        raise ToolOutcomeUnknownError(
+            f"tool {params.name!r} failed outside Pydantic AI's call_tool method, so it may have acted; "
+            "if you override that method, call it with super()"
+        )
+    return outcome
 
 
 def _wrap(toolset_class: Any) -> None:

@@ -100,7 +100,7 @@ def test_tool_runs_after_delivered_approval(app: App, clock: ManualClock) -> Non
         return DeferredToolResults(approvals={requests.approvals[0].tool_call_id: await app.wait_for_async("approval")})
 
     tool = scripted([ApprovalRequired(), "re_7"])
-    job = submit(app, new_agent(app, tool, capabilities=[HandleDeferredToolCalls(ask)]))
+    job = submit(app, new_agent(app, tool, capabilities=[HandleDeferredToolCalls(ask)], repeatable=["ask"]))
     app.recover()
     assert job.info().wait == "approval"
     job.deliver("approval", True)
