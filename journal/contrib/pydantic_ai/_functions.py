@@ -37,6 +37,8 @@ _RUN_PARTS: Final = (
 _AGENT_PARTS: Final = ("_system_prompt_functions", "_metadata", "root_capability", "toolsets")
 _OPAQUE: Final = (type, Model, AbstractAgent, RunContext, durable_exec.BaseDurabilityCapability)
 _LIBRARIES: Final = ("pydantic_ai", "pydantic_graph", "pydantic_core", "pydantic", "typing_extensions", "journal")
+_TOOL_SOURCES: Final = ("tools", "toolset", "toolsets", "local", "_declared_local")
+"""The attributes from which a capability builds its toolset. The search finds the result among the run's toolsets."""
 _WAITS: Final = ("wait_for_async", "sleep_async")
 
 
@@ -123,6 +125,8 @@ def _contents(value: Any) -> list[Any]:
             return [value.toolset_func]
         case HandleDeferredToolCalls() if value._takes_token(value.handler):  # noqa: SLF001 - it has no public form
             return []
+        case AbstractCapability():
+            return [part for name, part in vars(value).items() if name not in _TOOL_SOURCES]
     if inspect.isroutine(value) and _package(value) == "pydantic_ai":
         return [getattr(value, "__self__", None), *_closure(value)]
     if any(_package(base) == "pydantic_ai" for base in type(value).__mro__) and not _is_mcp(value):

@@ -174,6 +174,23 @@ def test_repeatable_output_function_acts_once_through_an_effect(
     assert "unknown_tools" not in caplog.text
 
 
+@pytest.mark.parametrize("kind", ["tools", "toolset", "local"])
+def test_tool_of_a_capability_is_recorded(app: App, clock: ManualClock, kind: str) -> None:
+    calls = []
+
+    def search() -> None:
+        calls.append("search")
+
+    options = {
+        "tools": capabilities.Capability(id="web", tools=[search]),
+        "toolset": capabilities.Toolset(FunctionToolset([search], id="web")),
+        "local": capabilities.WebSearch(native=False, local=search),
+    }
+    job = submit(app, new_agent(app, capabilities=[options[kind]]))
+    fast_forward(app, clock)
+    assert (job.info().status, calls) == ("completed", ["search"])
+
+
 def test_tool_that_waits_is_refused_before_it_runs(app: App) -> None:
     async def ask() -> str:
         return str(await app.wait_for_async("ok"))
