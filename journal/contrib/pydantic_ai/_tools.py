@@ -137,4 +137,6 @@ def _is_lost_answer(cause: BaseException | None) -> bool:
         return any(map(_is_lost_answer, cause.exceptions))
     if _is_protocol_error(cause):
         return cause.error.code not in _REFUSALS
+    if is_instance(cause, "httpx", "TransportError") or is_instance(cause, "requests", "Timeout", "ConnectionError"):
+        return True
     return isinstance(cause, TimeoutError | ConnectionResetError | BrokenPipeError)

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import fastmcp
+import httpx
 import pytest
 import uvicorn
 from fastmcp.client.transports import StdioTransport
 from fastmcp.exceptions import ToolError
 from pydantic import TypeAdapter
-from pydantic_ai import Agent, FunctionToolset, ModelResponse, TextPart, ToolCallPart, ToolReturnPart
+from pydantic_ai import Agent, FunctionToolset, ModelResponse, ModelRetry, TextPart, ToolCallPart, ToolReturnPart
 from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.toolsets import DynamicToolset
@@ -132,6 +133,14 @@ def test_unreadable_response_causes_a_lookup(app: App, clock: ManualClock, bank:
     def refund(order: int) -> int:
         refund_in(bank, order)
         return TypeAdapter(int).validate_json("<html>")
+
+    check_one_refund(app, clock, bank, FunctionToolset([refund], id="bank"))
+
+
+def test_model_retry_for_an_http_timeout_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
+    def refund(order: int) -> str:
+        refund_in(bank, order)
+        raise ModelRetry("try again") from httpx.ReadTimeout("no answer")
 
     check_one_refund(app, clock, bank, FunctionToolset([refund], id="bank"))
 
