@@ -113,6 +113,9 @@ INDEX_TABLES: Final = {
     OPEN: "open",
 }
 
+CLOSED: Final = "it was closed"
+"""The `closed_reason` of a store that has not failed."""
+
 RESTORED_KEY: Final = META + b"restored"
 MISSING: Final = "it is missing from the log"
 """The `problem` of a row whose record does not exist."""

@@ -35,7 +35,7 @@ from journal._core.jobs import changes, children as descendants, late_successes,
 from journal._core.jobs.reading import Find, JobName, find_job_at
 from journal._core.maintenance import bulk, erasure, failures, monitoring, resolution, search, status as overview
 from journal._core.maintenance.search import check_id
-from journal._core.requests import Steps
+from journal._core.requests import Context, Steps
 from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
 from journal._limits import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
@@ -94,7 +94,12 @@ class Admin:
         if not isinstance(journal, Journal):
             raise TypeError(f"expected an open Journal, not {journal!r}; pass app.journal or journal.open(location)")
         self.journal = journal
-        self._ctx = journal._ctx
+
+    @property
+    def _ctx(self) -> Context:
+        handle = self.journal._handle  # The handle of an app's journal can change.
+        handle.check()
+        return handle.ctx
 
     def status(self) -> Status:
         """Return an overview: unfinished jobs, effects that need an operator, workers, limits and schedules.

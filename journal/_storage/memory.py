@@ -190,7 +190,7 @@ class MemoryStore:
         return False
 
     def close(self, *, linger: bool = False) -> None:
-        self.closed_reason = "it was closed"
+        self.closed_reason = _store.CLOSED
 
     def count(self, prefix: bytes) -> int:
         with self._snapshot():

@@ -123,8 +123,13 @@ class App:
 
     @property
     def journal(self) -> sync.Journal:
-        """The `Journal` in which the app stores its jobs and effects. It is opened on first use."""
-        return self._sessions.get().journal
+        """The `Journal` in which the app stores its jobs and effects. It is opened on first use.
+
+        You can keep this object. Like the app, it opens the journal again after a storage failure, a fork or `close`.
+        An iterator that it has returned does not, and raises an error.
+        """
+        self._sessions.get()
+        return self._sessions.journal
 
     def close(self) -> None:
         """Stop the app's workers in this process, wait for running effects to finish, and close the journal.

@@ -297,6 +297,8 @@ class Job(Generic[Result]):
             return result
         deadline, session = self._deadline(timeout), self._sessions.get()
         while True:
+            if session.is_broken:
+                session = self._sessions.get()
             wakeup = Wakeup()
             with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = session.run(self._read(session))
@@ -320,6 +322,8 @@ class Job(Generic[Result]):
             return result
         deadline, session = self._deadline(timeout), await self._sessions.get_async()
         while True:
+            if session.is_broken:
+                session = await self._sessions.get_async()
             wakeup = LoopWakeup()
             with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = await session.run_async(self._read(session))

@@ -23,7 +23,8 @@ from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import ThreadPool, call_on_loop
-from journal._store import RESTORED_KEY, Decision, Row
+from journal._store import CLOSED, RESTORED_KEY, Decision, Row
+from journal.app.current import AppJournal
 from journal.app.registry import Registry
 from journal.app.waiters import Waiters
 from journal.errors import CorruptRecordError, error_text
@@ -93,6 +94,11 @@ class Session:
         self.waiters = Waiters(self.handle)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_lock = threading.Lock()
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether a storage failure has closed the journal, as opposed to a call of `close`."""
+        return self.handle.store.closed_reason not in (None, CLOSED)
 
     def prepare(self) -> None:
         """Take over the registry's declarations, and save those that the journal lacks."""
@@ -193,6 +199,7 @@ class Sessions:
     ) -> None:
         self.registry = registry
         self.new_log = new_log
+        self.journal = AppJournal(lambda: self.get().journal, self._close_journal)
         self._open_journal = open_journal
         # By process ID, because a forked child can use neither the session nor a lock that was held during the fork.
         self._sessions: dict[int, Session] = {}
@@ -242,6 +249,7 @@ class Sessions:
         if broken and broken.has_failed:
             session.executing_by_owner |= broken.executing_by_owner
         self._sessions[pid] = session
+        self.journal.last = session.journal
         return session
 
     async def get_async(self) -> Session:
@@ -253,6 +261,10 @@ class Sessions:
     def enqueue(self, connection: Any, entries: list[OutboxRow]) -> list[int]:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
         return self.get().handle.enqueue(connection, entries)
+
+    def _close_journal(self) -> None:
+        if session := self.current():
+            session.journal.close()
 
     def close(self) -> None:
         """Stop this process's workers, and close its session if there is one."""

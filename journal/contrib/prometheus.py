@@ -79,7 +79,8 @@ class JournalCollector(Collector):
     100 times that duration, so they can be out of date. The duration is CPU time, or elapsed time on PostgreSQL.
 
     Args:
-        *journals: `Journal` or `AsyncJournal` instances. For an `App`, pass `app.journal`.
+        *journals: `Journal` or `AsyncJournal` instances. For an `App`, pass `app.journal`, which keeps working after a
+            storage failure and in a forked child.
 
     Raises:
         TypeError: If there are no arguments, or an argument is not a journal.

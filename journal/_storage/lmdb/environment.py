@@ -22,7 +22,7 @@ from journal import _platform
 from journal._limits import MAP_BYTES_MIN
 from journal._storage.lmdb import files, fork, guarded, locks, owners
 from journal._storage.lmdb.reader import Snapshot
-from journal._store import Row
+from journal._store import CLOSED, Row
 from journal.errors import (
     CorruptRecordError,
     JournalBusyError,
@@ -123,7 +123,7 @@ class Environment:
                 with threading.Lock() if is_nested else flag:
                     if is_nested or not (self._exclusive.locked() or self._aborting.locked()):
                         if self.closed_reason is not None or self.lmdb is None:
-                            raise JournalClosedError(self.directory, self.closed_reason or "it was closed")
+                            raise JournalClosedError(self.directory, self.closed_reason or CLOSED)
                         with self.lmdb.begin(None, None, write) as txn:
                             try:
                                 return body(Snapshot(txn, write), *arguments)
@@ -231,7 +231,7 @@ class Environment:
 
     def close(self, *, keep: str | None = None) -> None:
         """Wait for transactions to end, then close all files except the one named `keep`."""
-        self.closed_reason = self.closed_reason or "it was closed"
+        self.closed_reason = self.closed_reason or CLOSED
         with fork.lock:
             self.exclusively(lambda: self.discard(keep))
             if not self.descriptors:

@@ -27,7 +27,7 @@ from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
-from journal._store import Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
+from journal._store import CLOSED, Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
 from journal.errors import JournalError, JournalUnavailableError
 from journal.values import Finding
 
@@ -143,7 +143,7 @@ class PostgresStore(QueryReader):
         return False
 
     def close(self, *, linger: bool = False) -> None:
-        self.closed_reason = "it was closed"
+        self.closed_reason = CLOSED
         if linger or self._stopped.is_set():
             return
         self._stopped.set()
