@@ -441,7 +441,7 @@ class AsyncJournal(JournalBase):
         """
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
         call = new_call(self._ctx, intent, AT_MOST_ONCE)
-        state: Any = self._handle.reusable(call) or await self._runtime.driver().run_detached(call.settle())
+        state: Any = self._handle.reusable(call) or await self._runtime.run_detached(call.settle(), run)
         outcome: values.Accepted[Any] | values.Uncertain = call.result(state)
         return outcome
 
@@ -513,7 +513,7 @@ class AsyncJournal(JournalBase):
         """
         intent = Intent(key, run, None, request, returns, idempotency_window=idempotency_window)
         call = new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed)
-        state: Any = self._handle.reusable(call) or await self._runtime.driver().run_detached(call.settle())
+        state: Any = self._handle.reusable(call) or await self._runtime.run_detached(call.settle(), run)
         return call.result(state)
 
     @overload
@@ -535,8 +535,9 @@ class AsyncJournal(JournalBase):
         This is the async form of `Journal.step`, which has the details. If the calling task is cancelled, `body` still
         runs to its end.
         """
-        run = self._run if self._handle.has_step(key) else self._run_detached
-        return await run(steps.step(self._ctx, key, body, returns))
+        if self._handle.has_step(key):
+            return await self._run(steps.step(self._ctx, key, body, returns))
+        return await self._runtime.run_detached(steps.step(self._ctx, key, body, returns), body)
 
     @overload
     async def step_result(self, key: Key, *, returns: type[T]) -> values.Found[T] | None: ...
@@ -665,7 +666,8 @@ class AsyncJournal(JournalBase):
         This is the async form of `Journal.recover`, which has the details. If the call is cancelled, running effects
         finish and no more start.
         """
-        return await self._run_detached(
+        self._handle.check()
+        return await self._runtime.driver().run_detached(
             recover.recover(
                 self._ctx,
                 self._handle.hooks,
@@ -852,20 +854,15 @@ class AsyncJournal(JournalBase):
         self._handle.check()
         return self._runtime.driver().run(steps)
 
-    def _run_detached(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
-        self._handle.check()
-        return self._runtime.driver().run_detached(steps)
-
     async def _read(self, function: Callable[..., T], *arguments: Any, is_long: bool = False) -> T:
         running_loop()
         read = partial(self._handle.read, lambda reader: function(reader, *arguments))
-        if is_long or self._store.is_remote:
-            return await self._in_thread(read)
-        return read()
+        self._handle.check()
+        return await self._handle.read_async(read, is_long=is_long)
 
     def _in_thread(self, function: Callable[[], T]) -> Coroutine[Any, Any, T]:
         self._handle.check()
-        return self._handle.pool.run(function)
+        return self._handle.read_async(function, is_long=True)
 
     def _iterate(self, pages: Iterator[list[T]], check: _Check | None = None) -> AsyncIterator[T]:
         check = self._check_if_local(check)

@@ -20,7 +20,7 @@ from journal._core.validation import is_coroutine_function
 from journal._runtime.attempts import AsyncSignal
 from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_answer
 from journal._runtime.group_commit import LoopCommits
-from journal._runtime.handle import Handle
+from journal._runtime.handle import CALLBACK_THREADS_MAX, Handle
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, ThreadCall, call_on_loop, discard_result
 from journal._store import Decision, Pending, Receipt, Write
@@ -59,7 +59,27 @@ class AsyncRuntime:
         commits = getattr(self._local, "commits", None)
         if commits is None or commits.loop is not loop:
             commits = self._local.commits = LoopCommits(self.handle.group, self.handle.pool, loop)
+            self._local.plain_calls = asyncio.Semaphore(CALLBACK_THREADS_MAX)
         return AsyncDriver(self.handle, commits=commits, tasks=self.tasks)
+
+    async def run_detached(self, steps: Steps[T], function: Callable[[], Any]) -> T:
+        """Run the generator of an effect or step whose `run` or `body` is `function`.
+
+        A plain function needs a thread. It waits for room before its intent is written, because `run_timeout` counts
+        from the intent. A nested call does not wait, because the calls that hold the threads may be waiting for it.
+        """
+        driver = self.driver()
+        if is_coroutine_function(function) or current_scope.get() is not None:
+            return await driver.run_detached(steps)
+        room = self._local.plain_calls
+        await room.acquire()
+        try:
+            return await driver.run_detached(steps)
+        finally:
+            if driver.task is None:
+                room.release()
+            else:  # The caller was cancelled, and the function continues.
+                driver.task.add_done_callback(lambda _: room.release())
 
     async def close(self) -> None:
         """Wait for running calls, then close the journal. See `AsyncJournal.close`."""
@@ -278,7 +298,9 @@ class AsyncDriver(Driver, kw_only=True):
             case requests.Read():
                 return await self._read(request)
             case requests.Callback():
-                return await self._call(request, partial(request.function, *request.arguments), self.handle.pool.run)
+                # A callback may be waiting for a nested one, so only the outermost ones are bounded.
+                threads = self.handle.callbacks if current_scope.get() is None else self.handle.pool
+                return await self._call(request, partial(request.function, *request.arguments), threads.run)
             case requests.Block():
                 sleeper, wakeup = request.sleeper, LoopWakeup()
                 sleeper.notify = wakeup.set
@@ -306,10 +328,7 @@ class AsyncDriver(Driver, kw_only=True):
 
     async def _read(self, request: requests.Read) -> Any:
         read = partial(self.handle.read, request.function, request.basis)
-        if self.handle.store.is_remote:
-            async with self.commits.readers:
-                return await self.handle.pool.run(read)
-        return await self.handle.pool.run(read) if request.is_long else read()
+        return await self.handle.read_async(read, is_long=request.is_long)
 
     async def _call(
         self,
@@ -374,7 +393,7 @@ class AsyncDriver(Driver, kw_only=True):
         async def look_up() -> tuple[Any, BaseException | None]:
             try:
                 with rejecting_late_answer(signal, request.seconds):
-                    return await self._call(request, partial(request.function, signal), self.handle.pool.run), None
+                    return await self._call(request, partial(request.function, signal), self.handle.lookups.run), None
             except GeneratorExit:
                 raise
             except BaseException as error:  # noqa: BLE001 - raised below, because SystemExit would end the loop

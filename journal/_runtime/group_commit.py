@@ -29,8 +29,6 @@ T = TypeVar("T")
 
 _BATCH_WRITES_MAX: Final = 1_024
 """A batch takes no more callers once it has this many writes, which bounds how long its first caller waits."""
-_READ_THREADS_MAX: Final = 4
-"""A remote store has two connections for reads, so further threads would only wait."""
 
 
 class _Waiter(msgspec.Struct, eq=False):
@@ -224,14 +222,10 @@ class GroupCommit:
 
 
 class LoopCommits:
-    """Collects the writes of one event loop's tasks, and commits them from a pool thread, a batch at a time.
-
-    `readers` bounds the threads in which those tasks read from a remote store.
-    """
+    """Collects the writes of one event loop's tasks, and commits them from a pool thread, a batch at a time."""
 
     def __init__(self, group: GroupCommit, pool: ThreadPool, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self.readers = asyncio.Semaphore(_READ_THREADS_MAX)
         self._group = group
         self._pool = pool
         self._futures: dict[Pending, asyncio.Future[None]] = {}

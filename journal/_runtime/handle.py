@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import os
 import re
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, NoReturn, Protocol, TypeVar
+from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 import msgspec
 
@@ -30,7 +31,7 @@ from journal._runtime.group_commit import GroupCommit
 from journal._runtime.logs import EventLog, check_logger
 from journal._runtime.singleflight import SingleFlight
 from journal._runtime.state_cache import StateCache
-from journal._runtime.threads import ThreadCall, ThreadPool, Wakeup
+from journal._runtime.threads import BoundedPool, ThreadCall, ThreadPool, Wakeup
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.memory import MemoryStore
 from journal.errors import (
@@ -39,11 +40,19 @@ from journal.errors import (
     JournalError,
     JournalForkedError,
     JournalReadonlyError,
+    JournalUnavailableError,
 )
 from journal.values import Cursor, Stats
 from recovery.retry import to_seconds
 
 T = TypeVar("T")
+
+_READ_THREADS_MAX: Final = 4
+"""A remote store has two connections for reads, so further threads would only wait."""
+_LONG_READ_THREADS_MAX: Final = 16
+"""Threads for scans and maintenance. There are enough that a few backups do not delay the pages of an iterator."""
+CALLBACK_THREADS_MAX: Final = 256
+"""Threads for each kind of the application's functions. These mostly wait for a network, and some may hang."""
 
 
 class _Backend(_store.Store, _store.Maintenance, Protocol):
@@ -126,6 +135,11 @@ class Handle:
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)
         self.pool = ThreadPool()
+        self.reads = BoundedPool(self.pool, _READ_THREADS_MAX)
+        self.long_reads = BoundedPool(self.pool, _LONG_READ_THREADS_MAX)
+        self.lookups = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
+        self.callbacks = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
+        self._unavailable_at = -math.inf
         self.log = EventLog(options.logger, self.store.journal_id)
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
@@ -229,6 +243,26 @@ class Handle:
         except CorruptRecordError as error:
             self.log.failed(error)
             raise
+
+    async def read_async(self, read: Callable[[], T], *, is_long: bool) -> T:
+        """Call a function that uses the store, in another thread if it can block."""
+        if not is_long and not self.store.is_remote:
+            return read()
+        queued_at = time.monotonic()
+
+        def read_in_turn() -> T:
+            # In an outage, each read in the queue would otherwise add its own timeout to the wait of the next one.
+            if self._unavailable_at > queued_at + self.wait_timeout:
+                raise JournalUnavailableError(self.store.location, "timed out waiting for earlier reads")
+            try:
+                return read()
+            except JournalUnavailableError:
+                self._unavailable_at = time.monotonic()
+                raise
+
+        threads = self.long_reads if is_long else self.reads
+        result: T = await threads.run(read_in_turn)
+        return result
 
     def enqueue(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""

@@ -162,18 +162,20 @@ class SyncDriver(Driver):
             with rejecting_late_answer(signal, request.seconds):
                 return self._call(request, request.function, signal)
 
+        wakeup = Wakeup()
+        call = ThreadCall(look_up, wakeup.set)
         started = time.perf_counter()
         try:
             if self.handle.inline_reconcile:
                 return look_up()
-            wakeup = Wakeup()
-            self.handle.pool.start(call := ThreadCall(look_up, wakeup.set))
+            self.handle.lookups.start(call)
             while not call.is_done:
                 if (remaining := signal.deadline - time.monotonic()) <= 0:
                     raise reconcile_timed_out(request.seconds)
                 wakeup.wait(min(remaining, WAIT_SECONDS_MAX))
             return call.result()
         finally:
+            self.handle.lookups.withdraw(call)
             signal.cancel()
             self.elapsed = time.perf_counter() - started
 

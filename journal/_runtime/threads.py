@@ -1,7 +1,7 @@
 """A pool of daemon threads, and the primitives that threads and tasks wait on.
 
-`ThreadPoolExecutor` does not fit. It joins its threads at exit, so a hung callback would keep the process alive, and
-its size is bounded, while callbacks may wait for each other.
+`ThreadPoolExecutor` does not fit. It joins its threads at exit, so a hung callback would keep the process alive. It
+also has one bound for all calls, which deadlocks if they wait for each other. Here each kind of call has its own.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import contextvars
 import threading
 import weakref
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -102,7 +103,10 @@ class ThreadCall:
 
 
 class ThreadPool:
-    """Starts a thread whenever none is idle. The most recently used thread is reused first."""
+    """Starts a thread whenever none is idle. The most recently used thread is reused first.
+
+    Callers bound their own number of calls, or use a `BoundedPool`.
+    """
 
     def __init__(self) -> None:
         self._idle: list[_Worker] = []
@@ -131,6 +135,69 @@ class ThreadPool:
             discard_result(call)
             raise
         return call.result()
+
+
+class BoundedPool:
+    """Runs calls in at most `threads_max` threads of a pool. The other calls wait in order.
+
+    A call must not wait for another call of the same `BoundedPool`. A caller that gives up withdraws its call, so the
+    queue is never longer than the number of waiting callers.
+    """
+
+    def __init__(self, pool: ThreadPool, threads_max: int) -> None:
+        self._pool = pool
+        self._free = [None] * threads_max  # A semaphore would take a lock, which a signal handler may interrupt.
+        self._waiting: OrderedDict[ThreadCall, None] = OrderedDict()
+
+    def start(self, call: ThreadCall) -> None:
+        """Start a call as soon as there is room. If this raises, withdraw the call."""
+        self._waiting[call] = None
+        self._add_thread()
+
+    def withdraw(self, call: ThreadCall) -> None:
+        """Drop a call if it is still waiting."""
+        self._waiting.pop(call, None)
+
+    async def run(self, function: Callable[[], Any]) -> Any:
+        """Return the result of a blocking function. If the task is cancelled, a function that has started continues."""
+        wakeup = LoopWakeup()
+        call = ThreadCall(function, wakeup.set)
+        try:
+            self.start(call)
+            await wakeup.wait()
+        except BaseException:
+            self.withdraw(call)
+            discard_result(call)
+            raise
+        return call.result()
+
+    def _add_thread(self) -> None:
+        server = ThreadCall(self._serve, self._on_served)
+        try:
+            self._free.pop()
+        except IndexError:
+            return
+        try:
+            self._pool.start(server)
+        except BaseException:  # No thread can be started, or a signal handler raised.
+            if server.claim.acquire(blocking=False):
+                self._free.append(None)
+            raise
+
+    def _serve(self) -> None:
+        while True:
+            try:
+                call, _ = self._waiting.popitem(last=False)
+            except KeyError:
+                return
+            call.run()
+            call.is_done = True
+            call.on_done()
+
+    def _on_served(self) -> None:
+        self._free.append(None)
+        if self._waiting:  # A call arrived after `_serve` had returned.
+            self._add_thread()
 
 
 def discard_result(call: ThreadCall) -> None:

@@ -840,8 +840,10 @@ class App:
             labels: Labels that a job must all have, from the handler's `labels` option.
             parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`.
         """
-        jobs = await in_thread(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
-        while page := await in_thread(lambda: list(islice(jobs, PAGE_RECORDS))):
+        session = await self._sessions.get_async()
+        read = partial(session.handle.read_async, is_long=True)
+        jobs = await read(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
+        while page := await read(lambda: list(islice(jobs, PAGE_RECORDS))):
             for job in page:
                 yield job
 

@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
@@ -22,7 +22,7 @@ from journal._records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
-from journal._runtime.threads import ThreadPool, call_on_loop
+from journal._runtime.threads import BoundedPool, ThreadPool, call_on_loop
 from journal._store import CLOSED, RESTORED_KEY, Decision, Row
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
@@ -32,6 +32,9 @@ from journal.sync import Journal
 from journal.values import JobInfo
 
 T = TypeVar("T")
+
+_OPENING_THREADS_MAX: Final = 1
+"""A session is opened under a lock, so further threads would only wait."""
 
 
 class Worker(Protocol):
@@ -203,6 +206,7 @@ class Sessions:
         self._open_journal = open_journal
         # By process ID, because a forked child can use neither the session nor a lock that was held during the fork.
         self._sessions: dict[int, Session] = {}
+        self._openers: dict[int, BoundedPool] = {}
         self._locks: dict[int, threading.RLock] = {}
         self._workers: dict[int, set[Worker]] = {}
 
@@ -256,7 +260,10 @@ class Sessions:
         """Return the open session without blocking the event loop."""
         if ready := self._ready():
             return ready
-        return await in_thread(self.get)
+        running_loop()
+        opener = self._openers.setdefault(os.getpid(), BoundedPool(ThreadPool(), _OPENING_THREADS_MAX))
+        session: Session = await opener.run(self.get)
+        return session
 
     def enqueue(self, connection: Any, entries: list[OutboxRow]) -> list[int]:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
