@@ -22,7 +22,7 @@ from journal._records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
-from journal._runtime.threads import BoundedPool, ThreadPool, call_on_loop
+from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
 from journal._store import CLOSED, RESTORED_KEY, Decision, Row
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
@@ -163,6 +163,7 @@ class Session:
         with self._loop_lock:
             if self._loop is None:
                 loop = self._loop = asyncio.new_event_loop()
+                loop.set_default_executor(DaemonExecutor())
 
                 def serve() -> None:
                     with asyncio.Runner(loop_factory=lambda: loop):

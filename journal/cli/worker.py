@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
-import signal
 import sys
-import time
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +12,7 @@ import typer
 
 from journal import App, Finding
 from journal._core.maintenance.failures import mask_varying
+from journal.app.worker.process import stop_signals
 from journal.cli.common import EXIT_FOUND, AsJson, fail, format_count, handle_errors, print_json, print_line
 from journal.cli.progress import counted_progress
 
@@ -38,15 +37,7 @@ def worker(
     A second signal exits without waiting for running effects.
     """
     app = import_app(target)
-    received: list[int] = []
-
-    def stop(number: int, _: object) -> None:
-        received.append(number)
-        signal.signal(number, signal.SIG_DFL)
-
-    with handle_errors(), contextlib.ExitStack() as stack:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            stack.callback(signal.signal, number, signal.signal(number, stop))
+    with handle_errors(), stop_signals(shutdown_timeout) as wait_for_signal, contextlib.ExitStack() as stack:
         try:
             stack.enter_context(app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency))
         except (TypeError, ValueError) as error:
@@ -58,9 +49,7 @@ def worker(
         else:
             where = f"in {location}" if location else "once the database can be reached"
             print_line(f"running the jobs of {target} {where}; press Ctrl+C to stop")
-        sys.stdout.flush()
-        while not received:
-            time.sleep(0.1)
+        wait_for_signal()
 
 
 def check(target: _Target, as_json: AsJson = False) -> None:

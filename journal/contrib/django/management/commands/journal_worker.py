@@ -2,12 +2,11 @@
 
 import argparse
 import contextlib
-import signal
-import time
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from journal.app.worker.process import stop_signals
 from journal.contrib.django import get_app
 
 
@@ -38,13 +37,11 @@ class Command(BaseCommand):
             done = app.recover()
             self.stdout.write(f"{done.completed} completed, {done.waiting} waiting, {done.parked} parked")
             return
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
-        with contextlib.ExitStack() as stack, contextlib.suppress(KeyboardInterrupt):
+        with stop_signals(shutdown_timeout) as wait_for_signal, contextlib.ExitStack() as stack:
             try:
                 stack.enter_context(app.worker(shutdown_timeout, handlers=handler, concurrency=concurrency))
             except ValueError as error:
                 raise CommandError(error) from error
             self.stdout.write("running the jobs; press Ctrl+C to stop")  # `app.journal` would fail in an outage.
             self.stdout.flush()
-            while True:
-                time.sleep(1)
+            wait_for_signal()
