@@ -175,7 +175,7 @@ class SyncDriver(Driver):
                 wakeup.wait(min(remaining, WAIT_SECONDS_MAX))
             return call.result()
         finally:
-            self.handle.lookups.withdraw(call)
+            self.handle.lookups.drop(call)
             signal.cancel()
             self.elapsed = time.perf_counter() - started
 

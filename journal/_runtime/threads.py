@@ -105,7 +105,31 @@ class ThreadCall:
             self.error = None  # The traceback refers to this object.
 
 
-class ThreadPool:
+class _Pool:
+    """Runs calls in threads."""
+
+    def start(self, call: ThreadCall) -> None:
+        """Start a call."""
+        raise NotImplementedError
+
+    def drop(self, call: ThreadCall) -> None:
+        """Drop a call if it is still waiting for a thread."""
+
+    async def run(self, function: Callable[[], Any]) -> Any:
+        """Return the result of a blocking function. If the task is cancelled, a function that has started continues."""
+        wakeup = LoopWakeup()
+        call = ThreadCall(function, wakeup.set)
+        try:
+            self.start(call)
+            await wakeup.wait()
+        except BaseException:
+            self.drop(call)
+            discard_result(call)
+            raise
+        return call.result()
+
+
+class ThreadPool(_Pool):
     """Starts a thread whenever none is idle. The most recently used thread is reused first.
 
     Callers bound their own number of calls, or use a `BoundedPool`.
@@ -127,23 +151,11 @@ class ThreadPool:
             worker.call = call
             worker.wakeup.set()
 
-    async def run(self, function: Callable[[], Any]) -> Any:
-        """Return the result of a blocking function. If the task is cancelled, the function continues."""
-        wakeup = LoopWakeup()
-        call = ThreadCall(function, wakeup.set)
-        try:
-            self.start(call)
-            await wakeup.wait()
-        except BaseException:
-            discard_result(call)
-            raise
-        return call.result()
 
-
-class BoundedPool:
+class BoundedPool(_Pool):
     """Runs calls in at most `threads_max` threads of a pool. The other calls wait in order.
 
-    A call must not wait for another call of the same `BoundedPool`. A caller that gives up withdraws its call, so the
+    A call must not wait for another call of the same `BoundedPool`. A caller that gives up drops its call, so the
     queue is never longer than the number of waiting callers.
     """
 
@@ -153,26 +165,13 @@ class BoundedPool:
         self._waiting: OrderedDict[ThreadCall, None] = OrderedDict()
 
     def start(self, call: ThreadCall) -> None:
-        """Start a call as soon as there is room. If this raises, withdraw the call."""
+        """Start a call as soon as there is room. If this raises, drop the call."""
         self._waiting[call] = None
         self._add_thread()
 
-    def withdraw(self, call: ThreadCall) -> None:
+    def drop(self, call: ThreadCall) -> None:
         """Drop a call if it is still waiting."""
         self._waiting.pop(call, None)
-
-    async def run(self, function: Callable[[], Any]) -> Any:
-        """Return the result of a blocking function. If the task is cancelled, a function that has started continues."""
-        wakeup = LoopWakeup()
-        call = ThreadCall(function, wakeup.set)
-        try:
-            self.start(call)
-            await wakeup.wait()
-        except BaseException:
-            self.withdraw(call)
-            discard_result(call)
-            raise
-        return call.result()
 
     def _add_thread(self) -> None:
         server = ThreadCall(self._serve, self._on_served)
@@ -223,7 +222,7 @@ class DaemonExecutor(ThreadPoolExecutor):
                 future.set_exception(error)
 
         call = contextvars.Context().run(ThreadCall, run, lambda: None)
-        future.add_done_callback(lambda _: self._pool.withdraw(call))
+        future.add_done_callback(lambda _: self._pool.drop(call))
         try:
             self._pool.start(call)
         except BaseException:

@@ -64,6 +64,7 @@ class Process:
     location = ":memory:"
     journal_id = "0" * 32
     run: Any = ThreadPool.run
+    drop: Any = ThreadPool.drop
 
     def __init__(self, sim: Simulation) -> None:
         self.sim = sim
