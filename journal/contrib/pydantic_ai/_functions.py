@@ -21,7 +21,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.toolsets import DynamicToolset
 
 from journal import App
-from journal._imports import is_instance
+from journal.contrib.pydantic_ai._tools import is_mcp
 from journal.errors import mark_misuse
 
 _RUN_PARTS: Final = (
@@ -64,7 +64,7 @@ def check_run(app: App, ctx: RunContext[Any], repeatable: set[str]) -> set[str]:
     for part in _search(toolset, ctx.deps, (DurableToolsetBase, AbstractCapability)):
         if isinstance(part, Tool) and _is_application_code(part.function):
             names.add(_name(part.function))
-        elif isinstance(part, DynamicToolset) or _is_mcp(part):
+        elif isinstance(part, DynamicToolset) or is_mcp(part):
             names.add(_name(part))
     if refused := sorted(names - repeatable):
         message = (
@@ -129,7 +129,7 @@ def _contents(value: Any) -> list[Any]:
             return [part for name, part in vars(value).items() if name not in _TOOL_SOURCES]
     if inspect.isroutine(value) and _package(value) == "pydantic_ai":
         return [getattr(value, "__self__", None), *_closure(value)]
-    if any(_package(base) == "pydantic_ai" for base in type(value).__mro__) and not _is_mcp(value):
+    if any(_package(base) == "pydantic_ai" for base in type(value).__mro__) and not is_mcp(value):
         return [object.__getstate__(value)]  # The attributes, including slots.
     return []
 
@@ -137,7 +137,7 @@ def _contents(value: Any) -> list[Any]:
 def _is_application_code(value: object) -> bool:
     if inspect.isroutine(value):
         return _package(value) not in _LIBRARIES
-    if isinstance(value, FunctionToolset) or _is_mcp(value):  # Their subclasses are recorded too.
+    if isinstance(value, FunctionToolset) or is_mcp(value):  # Their subclasses are recorded too.
         return False
     is_code = callable(value) or isinstance(value, AbstractCapability | AbstractToolset)
     package = _package(type(value))
@@ -148,10 +148,6 @@ def _closure(function: object) -> Iterator[object]:
     for cell in getattr(function, "__closure__", None) or ():
         with contextlib.suppress(ValueError):  # The variable has no value yet.
             yield cell.cell_contents
-
-
-def _is_mcp(value: object) -> bool:
-    return is_instance(value, "pydantic_ai.mcp", "MCPToolset")
 
 
 def _package(value: object) -> str:

@@ -70,7 +70,7 @@ async def run(params: Any, body: Callable[[], Awaitable[Any]], reported: str | N
     """Run a tool's call with the wrappers, and return its encoded outcome. `reported` is from `reported_error`."""
     toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)  # A dynamic toolset's call has none.
     async with contextlib.AsyncExitStack() as stack:
-        if is_instance(toolset, "pydantic_ai.mcp", "MCPToolset"):
+        if is_mcp(toolset):
             try:
                 await stack.enter_async_context(toolset)  # `body` then shares this connection.
             except Exception as error:
@@ -83,6 +83,11 @@ async def run(params: Any, body: Callable[[], Awaitable[Any]], reported: str | N
             "if you override that method, call it with super()"
         )
     return outcome
+
+
+def is_mcp(value: object) -> bool:
+    """Return whether a value is an `MCPToolset`, without importing the optional MCP client."""
+    return is_instance(value, "pydantic_ai.mcp", "MCPToolset")
 
 
 def _wrap(toolset_class: Any) -> None:
