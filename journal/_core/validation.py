@@ -117,7 +117,7 @@ def is_coroutine_function(function: Any) -> bool:
 
 
 def check_not_generator(function: Any, name: str) -> None:
-    """Check that a call of `function` runs its body, which that of a generator function does not."""
+    """Raise `TypeError` for a generator function, because calling one does not run its body."""
     target = function_of(function)
     if inspect.isgeneratorfunction(target) or inspect.isasyncgenfunction(target):
         raise TypeError(f"{name} is a generator function; return a value instead of yielding it")

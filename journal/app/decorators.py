@@ -181,7 +181,7 @@ class StepDefinition:
             hide([arguments[name] for name in self._excluded], public=[arguments[name] for name in self.stored])
 
     def _check_caller(self) -> Steps[None]:
-        """Warn if a plain function blocks an event loop. If it wraps an `async def`, the caller expects a coroutine."""
+        """Warn if a plain function blocks an event loop. Raise `TypeError` instead if it wraps an `async def`."""
         if not self._has_warned and not self.function.is_async and scope.current_task() is not None:
             if any(map(is_async, wrapped_by(self.function.call))):
                 raise TypeError(

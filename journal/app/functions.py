@@ -60,8 +60,8 @@ class Function:
         written = self.signature.return_annotation if parameter is None else parameter.annotation
         # Resolve each one separately, because an excluded argument's type may be imported only for type checkers.
         holder = SimpleNamespace(__annotations__={name: Any if written is inspect.Parameter.empty else written})
-        *_, innermost = function_of(self.call), *wrapped_by(self.call)
-        namespace = getattr(innermost, "__globals__", {})
+        layers = [function_of(self.call), *wrapped_by(self.call)]
+        namespace = getattr(layers[-1], "__globals__", {})
         annotation = typing.get_type_hints(holder, namespace, include_extras=True)[name]
         if parameter is None:
             # A function that returns nothing can still get a proof from a lookup or an operator.

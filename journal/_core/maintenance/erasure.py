@@ -230,7 +230,7 @@ class _Plan:
         self.rows |= {row.position: row for row in outcomes}
 
     def _outer_calls(self, callee: bytes) -> Iterator[Row]:
-        """Yield the calls inside which an effect or step was called at any depth, unless they were yielded before."""
+        """Yield the calls that enclose an effect or step at any depth. Each is yielded only once per plan."""
         pending = [callee]
         while pending:
             links = checked(scan_all(self.reader, OUTER_CALLS + pending.pop()))

@@ -1,4 +1,4 @@
-"""What the commands share that run a worker as the whole process."""
+"""Signal handling for the commands that run a worker as the whole process."""
 
 from __future__ import annotations
 

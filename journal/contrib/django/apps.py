@@ -23,7 +23,7 @@ class JournalConfig(AppConfig):
         get_app()
         autodiscover_modules("jobs")
         if django.VERSION >= (6,):
-            backends = importlib.import_module("django.tasks").task_backends.all()  # Ours declare their handlers.
+            backends = importlib.import_module("django.tasks").task_backends.all()  # This declares the handlers.
             tasks = importlib.import_module("journal.contrib.django.tasks")
             if any(isinstance(backend, tasks.JournalBackend) for backend in backends):
                 tasks.load_tasks()
