@@ -32,6 +32,8 @@ _SCHEME: Final = r"(?<!postgres)(?<!postgresql):\\?/\\?/"
 """The end of a URL's scheme. The path of a PostgreSQL URL stays, because it identifies a journal."""
 _URL_REST: Final = r"""[^\s"<>]*[^\s"<>'\\)\],.;:]"""
 """The rest of a URL, without the punctuation that follows it."""
+_UNTIL_HOST: Final = r"(?!\d{1,5}/)(?:(?!://)\S)*(?=@)"
+"""A URL's password, which may contain an unescaped "@", "/" or "#". Digits followed by "/" are a port."""
 _CREDENTIALS: Final = (
     rf"({_SCHEME})[^\s/?#]*(?=@)",
     rf"""({_SCHEME}[^\s/?#"]*+[/?#]){_URL_REST}""",
@@ -40,8 +42,8 @@ _CREDENTIALS: Final = (
     rf"([\w/]\?)(?=[\w%.-]++=){_URL_REST}",
     rf"((?:Redirect location:|header value:?) )(?:{_QUOTED})",
     r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?s:.*?)(?=-----END|\Z)",
-    # A URL's password may contain an unescaped "@" or "/". Digits followed by "/" are a port.
-    r"(://[^\s:/]*+:)(?!\d{1,5}/)(?:(?!://)\S)*(?=@)",
+    rf"(://[^\s:/]*+:){_UNTIL_HOST}",
+    rf"({_SCHEME})[^\s:/]*+:{_UNTIL_HOST}",
     r"(://)[\w-]{20,}+(?=[:@](?!\d))",
     rf"""(?i)((?:authorization|cookie){_ASSIGNMENT})(?:{_QUOTED}|[^\r\n]++)""",
     rf"""(?i)(["'](?:authorization|x-api-key)["'],[ ]?)(?:{_QUOTED})""",  # headers as a list of pairs
@@ -109,6 +111,8 @@ def hide(values: Iterable[object], public: Iterable[object] = ()) -> None:
     secrets = _secrets.get()
     if secrets is not None:
         found = {text.strip()[:_SECRET_CHARS_MAX] for text in _texts_in(values)}
+        words = {word for text in found for word in re.split(r"[\s:;=]", text)}  # as in "Bearer TOKEN"
+        found |= {word for word in words if re.search(r"\d", word)}
         found -= {value for value in public if type(value) is str}
         secrets.update({text for text in found if len(text) >= _SECRET_CHARS_MIN})
 

@@ -139,6 +139,7 @@ def test_exception_from_send_names_only_the_host(site: Site, status: int) -> Non
     [
         f"cannot connect to {URL}",
         f"wss://api.example?{SECRET}",
+        f"https://{MARKER}:pa#ss@api.example/",
         json.dumps({"url": URL}).replace("/", "\\/"),
         f"Max retries exceeded with url: /hooks/{SECRET} (Caused by a timeout)",
         f"Cannot POST /hooks/{SECRET}",
@@ -154,6 +155,16 @@ def test_url_or_header_in_a_chained_exception_is_masked(site: Site, text: str) -
 
     site.run(notify)
     site.check("ConnectError")
+
+
+@pytest.mark.parametrize("credential", [f"Bearer {SECRET}", f"ann:{SECRET}", f"session={SECRET}; theme=dark"])
+def test_token_within_an_excluded_string_is_masked(site: Site, credential: str) -> None:
+    @site.app.effect(exclude=["credential"], retry=ONCE)
+    def notify(credential: str) -> None:
+        raise NotPerformed(f"{SECRET} has expired")
+
+    site.run(lambda: notify(credential))
+    site.check("has expired")
 
 
 def test_smtp_password_is_masked(site: Site) -> None:
