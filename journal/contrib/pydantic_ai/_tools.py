@@ -104,15 +104,17 @@ def _wrap(toolset_class: Any) -> None:
         if is_remote and call.reported_error is not None:
             error_type = ToolFailed if self.tool_error_behavior == "failed" else ModelRetry
             raise error_type(call.reported_error)
+        callers_error = sys.exception()
         try:
             return await original(self, name, *args, **kwargs)
         except (ModelRetry, ToolFailed, ValidationError, RunTimedOut) as error:
-            if not _hides_outcome(error):
+            if not _hides_outcome(error, callers_error):
                 if is_remote and not _is_protocol_error(error.__cause__):
                     raise McpToolError(str(error)) from error
                 raise
             raise ToolOutcomeUnknownError(
-                f"tool {name!r} may have acted: {error}; give it a lookup in reconcile=, or list it in repeatable="
+                f"tool {name!r} may have acted: {error}; give it a lookup in reconcile=, list it in repeatable=, "
+                "or, if it has done nothing, raise the error from a NotPerformed"
             ) from error
 
     _wrappers.add(call_tool)
@@ -130,18 +132,18 @@ def _is_protocol_error(cause: object) -> TypeGuard[Any]:
     return isinstance(cause, getattr(sys.modules.get("pydantic_ai.mcp"), "McpError", ()))
 
 
-def _hides_outcome(error: Exception) -> bool:
+def _hides_outcome(error: Exception, callers_error: BaseException | None) -> bool:
     # The arguments were valid, so a `ValidationError` concerns something else, such as the provider's response.
     if isinstance(error, ValidationError | RunTimedOut):
         return True
-    return _is_lost_answer(error.__cause__ or error.__context__)
+    cause = error.__cause__ or error.__context__
+    return cause not in (None, callers_error) and not _is_answer(cause)
 
 
-def _is_lost_answer(cause: BaseException | None) -> bool:
+def _is_answer(cause: BaseException | None) -> bool:
+    """Return whether an exception reports how the call ended. Any other may stand for a lost answer."""
     if isinstance(cause, BaseExceptionGroup):
-        return any(map(_is_lost_answer, cause.exceptions))
+        return all(map(_is_answer, cause.exceptions))
     if _is_protocol_error(cause):
-        return cause.error.code not in _REFUSALS
-    if is_instance(cause, "httpx", "TransportError") or is_instance(cause, "requests", "Timeout", "ConnectionError"):
-        return True
-    return isinstance(cause, TimeoutError | ConnectionResetError | BrokenPipeError)
+        return cause.error.code in _REFUSALS
+    return isinstance(cause, NotPerformed) or is_instance(cause, "fastmcp.exceptions", "ToolError")

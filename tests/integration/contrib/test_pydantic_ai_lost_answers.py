@@ -137,12 +137,28 @@ def test_unreadable_response_causes_a_lookup(app: App, clock: ManualClock, bank:
     check_one_refund(app, clock, bank, FunctionToolset([refund], id="bank"))
 
 
-def test_model_retry_for_an_http_timeout_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
+@pytest.mark.parametrize("cause", [httpx.ReadTimeout, EOFError])
+def test_model_retry_for_another_exception_causes_a_lookup(
+    app: App, clock: ManualClock, bank: Path, cause: type[Exception]
+) -> None:
     def refund(order: int) -> str:
         refund_in(bank, order)
-        raise ModelRetry("try again") from httpx.ReadTimeout("no answer")
+        raise ModelRetry("try again") from cause("no answer")
 
     check_one_refund(app, clock, bank, FunctionToolset([refund], id="bank"))
+
+
+def test_model_retry_for_a_call_that_did_nothing_reaches_the_model(app: App, clock: ManualClock) -> None:
+    refusals = [NotPerformed("the bank is closed")]
+
+    def refund(order: int) -> str:
+        if refusals:
+            raise ModelRetry("try again") from refusals.pop()
+        return "refunded"
+
+    job = submit(app, FunctionToolset([refund], id="bank"))
+    fast_forward(app, clock)
+    assert job.result(0) == "refunded"
 
 
 def test_killed_mcp_server_causes_a_lookup(app: App, clock: ManualClock, bank: Path) -> None:
