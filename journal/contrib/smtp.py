@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from journal import NotPerformed, _platform, current_attempt
 from journal._runtime.attempts import use_helper
-from journal.errors import mark_unsent
+from journal.errors import mark_misuse, mark_unsent
 
 __all__ = ["send"]
 
@@ -55,6 +55,9 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
     _check_connection(connection)
     try:
         mail = _prepare(message, current_attempt().idempotency_key)
+    except Exception as error:
+        raise mark_misuse(NotPerformed(f"the message is invalid: {type(error).__name__}: {error}")) from error
+    try:
         with _opened(connection) as client:
             _transmit(client, mail)
             attempt.has_acted = True  # Before the write, because an exception can arrive after the server has the dot.
