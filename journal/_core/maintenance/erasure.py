@@ -278,7 +278,8 @@ class _Plan:
         if not is_needed and index_keys(state.record)[-1].startswith(UNRESOLVED):
             is_needed = state.record.phase is not UNCERTAIN and monitoring.is_stalled(self.reader, state)
         if is_needed:
-            raise EffectConflictError(decode_key(state.record.key), "it is unfinished; let it finish or resolve it")
+            problem = "it is unfinished; let it finish, or find it with `journal effects` and use `journal resolve`"
+            raise EffectConflictError(decode_key(state.record.key), problem)
 
     def _without_content(self, record: Any) -> Any:
         """Return a copy of a record with its content erased.
