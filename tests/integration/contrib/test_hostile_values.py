@@ -5,6 +5,7 @@ import base64
 import contextlib
 import itertools
 import json
+import re
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
@@ -180,7 +181,8 @@ def langgraph(app: App) -> RoundTrip:
 
     def round_trip(value: Any, name: str) -> list[Any]:
         results = [untyped(name, value), untyped(name, value), asyncio.run(lost(name, value))]
-        results.append(command(name, value).update)
+        if not re.search(r"\d{19}", json.dumps(value)):  # LangGraph cannot serialize an integer of over 64 bits.
+            results.append(command(name, value).update)
         if isinstance(value, dict):
             results.append(typed(name, value))
         return results
