@@ -13,9 +13,9 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from journal._core.jobs.reading import read_workers
 from journal._core.maintenance import resolution
 from journal._store import OwnerStatus, Row
+from journal.admin import Admin
 from tests.support.apps import CHARGE, DAY, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -123,11 +123,10 @@ def test_listing_reports_a_corrupt_row(app: App, monkeypatch: pytest.MonkeyPatch
 
 def test_live_workers_are_listed(app: App) -> None:
     app.handler("orders")(by_order)
+    admin = Admin(app.journal)
     with app.worker():
-        assert [(row.pid, row.handlers) for row in read_workers(app.journal._store).values()] == [
-            (os.getpid(), ("by_order",))
-        ]
-    assert read_workers(app.journal._store) == {}
+        assert [(worker.pid, worker.handlers) for worker in admin.status().workers] == [(os.getpid(), ("by_order",))]
+    assert admin.status().workers == []
 
 
 def test_handler_that_was_never_saved_has_no_jobs(deploy: Deploy) -> None:

@@ -798,3 +798,163 @@ def test_unit_test_finds_a_random_key_in_a_thread_outside_the_job(tmp_path: Path
         job = fulfil.submit(1, id="a")
         app.recover()
         assert (status(job), len(sent)) == (DIVERGED if is_random else COMPLETED, 1)
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("kind", ["sleep", "event"])
+def test_waits_that_are_over_together_return_in_the_order_in_which_they_ended(site: Site, app: App, kind: str) -> None:
+    async def wait(name: str, seconds: int) -> None:
+        await (app.sleep_async(name, seconds) if kind == "sleep" else app.wait_for_async(name))
+        site.done.append(name)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(wait("late", 20), wait("early", 10))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    for name in ("early", "late") if kind == "event" else ():
+        job.deliver(name)
+    site.recover(after=20)
+
+    assert site.done == ["early", "late"]
+
+
+@pytest.mark.lmdb  # On PostgreSQL, the branches read their sources concurrently, and either may finish first.
+@pytest.mark.usefixtures("impatient")
+def test_waits_for_all_sources_return_in_the_order_in_which_they_ended(site: Site, app: App) -> None:
+    async def wait(name: str) -> None:
+        await app.wait_all_async(f"all {name}", [name])
+        site.done.append(name)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(wait("late"), wait("early"))
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    job.deliver("early")
+    job.deliver("late")
+    site.recover()
+
+    assert site.done == ["early", "late"]
+
+
+def test_retry_of_one_branch_does_not_wait_for_the_sleep_of_another(site: Site, app: App) -> None:
+    has_started, may_fail = asyncio.Event(), asyncio.Event()
+
+    @app.effect
+    async def charge() -> None:
+        has_started.set()
+        await may_fail.wait()
+        raise NotPerformed
+
+    async def remind() -> None:
+        await has_started.wait()
+        may_fail.set()
+        app.sleep("nap", 3600)  # A plain call on the event loop suspends the job at once.
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(charge(), remind())
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert status(job) == ("waiting", "retry")
+
+
+@pytest.mark.usefixtures("impatient")
+def test_patch_before_a_recorded_branch_is_old(site: Site, app: App) -> None:
+    mail, is_new_code = site.async_effect("mail"), Stub(False, True)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        if is_new_code():
+            site.done.append(await app.patched_async("survey"))
+        await asyncio.create_task(mail())
+        await app.sleep_async("nap", 60)
+
+    fulfil.submit(1, id="a")
+    site.run()
+
+    assert site.done == ["mail", False]
+
+
+def test_call_that_is_not_awaited_before_a_wait_for_a_value_parks_the_job(site: Site, app: App) -> None:
+    mail = site.async_effect("mail")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        mail()
+        await app.wait_for_async("approval")
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert "without awaiting 'mail'" in str(job.info().error)
+
+
+def test_call_that_is_not_awaited_yet_does_not_park_a_job_that_retries(site: Site, app: App) -> None:
+    mail, send = site.async_effect("mail"), Stub(NotPerformed(), None)
+
+    @app.effect
+    async def charge() -> None:
+        send()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        for call in [charge(), mail()]:
+            await call
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["mail"])
+
+
+def test_task_of_a_completed_job_is_not_cancelled(site: Site, app: App) -> None:
+    mail, tasks, has_mailed = site.async_effect("mail"), [], asyncio.Event()
+
+    async def mail_and_clean_up() -> None:
+        await mail()
+        has_mailed.set()
+        await asyncio.to_thread(wait_until, lambda: "completed" in site.done)
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        tasks.append(asyncio.create_task(mail_and_clean_up()))
+        await has_mailed.wait()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    site.done.append(job.info().status)
+    wait_until(tasks[0].done)
+
+    assert not tasks[0].cancelled()
+
+
+def test_waiting_branch_ends_if_the_job_is_cancelled_while_another_works(site: Site, app: App) -> None:
+    has_ended = asyncio.Event()
+
+    @app.step
+    async def render() -> None:
+        BackgroundCall(job.cancel).result()
+        await asyncio.wait_for(has_ended.wait(), TIMEOUT_SECONDS)
+        site.done.append("render")
+
+    async def wait() -> None:
+        try:
+            await app.wait_for_async("approval")
+        finally:
+            site.done.append("wait")
+            has_ended.set()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(wait(), render())
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert site.done == ["wait", "render"]

@@ -321,3 +321,22 @@ def test_parent_may_submit_no_children(site: Site, app: App) -> None:
     job = app.handler(name="parent")(lambda _: len(child.submit_all([]))).submit(1, id="p")
     site.recover()
     assert job.result(0) == 0
+
+
+def test_child_that_existed_before_is_compared_again_in_a_replay(site: Site, app: App) -> None:
+    item = Stub(1, 2)
+
+    @app.handler
+    def pack(item: int) -> None:
+        pass
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        pack.submit(item(), id="c")
+        app.sleep("nap", 60)
+
+    pack.submit(1, id="c")
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert status(job) == DIVERGED

@@ -193,3 +193,18 @@ def test_direct_step_finishes_although_its_caller_is_cancelled(site: Site, app: 
         return await quote(1)
 
     assert (asyncio.run(cancel_and_call_again()), site.done) == ("cheap", ["quote"])
+
+
+def test_value_of_a_wait_that_is_cancelled_as_it_returns_goes_to_the_next_wait(app: App, races: Races) -> None:
+    @app.handler
+    async def chat(order: int) -> Any:
+        loop, first = asyncio.get_running_loop(), asyncio.create_task(app.wait_for_async("message"))
+        races.after(Execution, "committed", lambda: loop.call_soon_threadsafe(first.cancel))
+        await asyncio.wait([first])
+        return [first.cancelled(), await app.wait_for_async("message", timeout=0, default="lost")]
+
+    job = chat.submit(1, id="a")
+    job.deliver("message", "hello")
+    app.recover()
+
+    assert job.result(0) == [True, "hello"]

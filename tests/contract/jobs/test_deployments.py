@@ -9,7 +9,7 @@ from uuid import uuid4
 import pydantic
 import pytest
 
-from journal import App, NotPerformed
+from journal import App, EffectUnresolvedError, NotPerformed
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -443,3 +443,17 @@ def test_line_of_a_limit_moves_on_after_its_use_has_changed(site: Site, on_handl
         site.recover()
     site.run(until=3660)
     assert len(site.done) == 4
+
+
+def test_worker_leaves_the_lookup_of_an_effect_that_it_does_not_declare(site: Site, app: App) -> None:
+
+    @app.effect(key=lambda order: order, grace=0)
+    def charge(order: int) -> None:
+        raise Boom
+
+    with pytest.raises(EffectUnresolvedError):
+        charge(1)
+    head = app.journal.head()
+    site.deploy().recover()
+
+    assert site.app.journal.head() == head

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from journal import App
+from journal import App, NotPerformed, Retry
 from journal._core.jobs import calls, changes, children, schedules, sweeps, topics, waits
+from journal._core.jobs.calls import JobCall
 from journal._core.jobs.queue import Queue
 from journal._core.log import append
 from journal._core.maintenance import monitoring
@@ -16,6 +17,8 @@ from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Stub
+from tests.support.threads import BackgroundCall
 
 
 def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app: App, races: Races) -> None:
@@ -144,3 +147,59 @@ def test_job_that_expires_while_it_is_shown_has_a_shorter_timeline(path: Any, ra
         races.before(monitoring, "read_versions", lambda: site.recover(after=2 * DAY))
 
         assert site.admin.job("fulfil", "a").timeline == [whole[0], whole[-1]]
+
+
+@pytest.mark.lmdb  # On PostgreSQL, a step does not check a claim that was confirmed a moment ago.
+def test_step_does_not_start_after_another_process_has_cancelled_the_job(site: Site, app: App) -> None:
+
+    @app.step
+    def quote() -> None:
+        site.done.append("quote")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        BackgroundCall(lambda: site.admin.cancel("fulfil", "a", actor="ann", reason="asked")).result()
+        quote()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert (job.info().status, site.done) == ("cancelled", [])
+
+
+def test_effect_does_not_start_after_another_process_has_cancelled_the_job(site: Site, app: App) -> None:
+    mail = site.effect("mail")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        BackgroundCall(lambda: site.admin.cancel("fulfil", "a", actor="ann", reason="asked")).result()
+        mail()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert (job.info().status, site.done) == ("cancelled", [])
+
+
+def test_last_attempt_does_not_park_the_job_if_another_caller_has_just_succeeded(
+    site: Site, app: App, races: Races
+) -> None:
+    send = Stub(TimeoutError(), "sent")
+    find = Stub(lambda: races.before(JobCall, "_report_failure", lambda: charge(1)), NotPerformed())
+
+    @app.effect(key=lambda order: order, idempotent=True, grace=0, retry=Retry(attempts=1))
+    def charge(order: int) -> str:
+        return send()
+
+    @charge.reconcile
+    def find_charge() -> str:
+        return find()
+
+    @app.handler
+    def fulfil(order: int) -> str:
+        return charge(order)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert (job.result(0), send.count) == ("sent", 2)

@@ -12,6 +12,7 @@ import pytest
 from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
 from journal._core.jobs import permits
 from journal.admin import Admin
+from journal.app.worker import services
 from tests.support.apps import DAY
 from tests.support.postgres import sql
 from tests.support.races import Races
@@ -505,16 +506,6 @@ def test_retry_after_holds_a_step_before_the_server_is_asked_again(
     assert body.count == 1
 
 
-def test_call_that_is_garbage_collected_requests_no_commit(app: App) -> None:
-    permit = permits.Permit(app._sessions.get().app, mock.Mock(), dict)
-    permit._number = 1
-    steps: Any = permit.releasing(request for request in [mock.sentinel.request])  # type: ignore[arg-type] # a stub
-    next(steps)
-    steps.close()
-
-    assert permit._number == 1
-
-
 @pytest.mark.parametrize("has_limit", [False, True])
 def test_resuming_an_effect_ends_its_retry_after(site: Site, app: App, has_limit: bool) -> None:
     send = Stub(RetryAfter(86_400), "sent")
@@ -527,3 +518,73 @@ def test_resuming_an_effect_ends_its_retry_after(site: Site, app: App, has_limit
     assert [site.admin.resume("effect", "mail", **BY) for _ in range(2)] == [True, False]
     site.recover()
     assert job.result(0) == "sent"
+
+
+def test_handler_frees_its_slot_in_a_limit_when_it_completes(site: Site, app: App) -> None:
+
+    @app.handler(limit=app.limit("one", concurrency=1))
+    def work(order: int) -> None:
+        site.done.append(order)
+
+    work.submit_all([("1", 1), ("2", 2)])
+    site.recover()
+
+    assert site.done == [1, 2]
+
+
+def test_job_that_retries_gets_in_line_for_a_limit_behind_earlier_ones(site: Site, app: App) -> None:
+    prepare = Stub(Boom(), None)
+
+    @app.effect(key=lambda name: name, limit=app.limit("provider", rate=(1, 100)))
+    def send(name: str) -> None:
+        site.done.append(name)
+
+    @app.handler
+    def work(name: str) -> None:
+        prepare()
+        send(name)
+
+    work.submit_all((name, name) for name in ("retried", "first", "second"))
+    site.run()
+
+    assert site.done == ["first", "second", "retried"]
+
+
+def test_job_that_was_woken_for_a_limit_keeps_its_place_before_an_older_waiter(site: Site, app: App) -> None:
+    slow, fast = app.limit("slow", rate=(1, 100)), app.limit("fast", rate=(1, 10))
+    limits = {"slow": [slow], "both": [slow, fast], "fast": [fast]}
+    effects = {name: site.effect(name, limit=limit) for name, limit in limits.items()}
+
+    @app.handler
+    def work(name: str) -> None:
+        effects[name]()
+
+    work.submit_all([("1", "slow"), ("2", "both")])
+    site.recover()
+    work.submit_all([("3", "fast"), ("4", "fast")])
+    site.recover(after=1)
+    site.recover(after=100)
+
+    assert site.done == ["slow", "fast", "fast"]
+
+
+def test_worker_learns_of_a_free_slot_in_a_limit_without_polling(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(services, "POLL_SECONDS", DAY)
+    provider = BlockingStub()
+
+    @app.effect(key=lambda order: order, limit=app.limit("one", concurrency=1))
+    def send(order: int) -> Any:
+        return provider()
+
+    @app.handler
+    def work(order: int) -> Any:
+        return send(order)
+
+    job = work.submit(2, id="a")
+    direct = BackgroundCall(lambda: send(1))
+    provider.wait_until_entered()
+    with app.worker():
+        wait_until(lambda: status(job) == ("waiting", "limit"))
+        provider.open()
+
+        assert job.result(TIMEOUT_SECONDS) == direct.result()

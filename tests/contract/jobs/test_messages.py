@@ -208,3 +208,15 @@ def test_bad_sources_park_at_once(site: Site, app: App, sources: Any, text: str)
     job = app.handler(name="work")(lambda _: app.wait_any("decision", sources)).submit(1, id="a")
     site.recover()
     assert (status(job), text in job.info().error) == (("parked", "failed"), True)
+
+
+def test_sleeping_job_shows_when_it_is_due(site: Site, app: App) -> None:
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        app.sleep("nap", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert job.info().due_at == site.clock() + 60 * 10**9

@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
+from journal._core.jobs import lanes, queue
+from journal.app.worker import services
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -296,3 +298,44 @@ def test_job_that_did_nothing_yet_releases_its_order_value_at_once(site: Site, a
     first.cancel()
     site.recover()
     assert status(second) == COMPLETED
+
+
+def test_resumed_job_runs_before_a_new_one_whose_delay_ended_later(site: Site, app: App) -> None:
+    @app.handler
+    def work(name: str) -> None:
+        if name == "resumed":
+            app.sleep("nap", 10)
+        site.done.append(name)
+
+    work.submit("resumed", id="resumed")
+    site.recover()
+    work.submit("new", id="new", delay=30)
+    site.recover(after=60)
+
+    assert site.done == ["resumed", "new"]
+
+
+def test_handlers_take_turns_beyond_the_first_page_of_ready_jobs(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(services, "POLL_SECONDS", 3600)
+    for module in (lanes, queue):
+        monkeypatch.setattr(module, "PAGE_JOBS", 2)
+
+    @app.handler
+    def resume(name: str) -> None:
+        app.wait_for("approval")
+        site.done.append(name)
+
+    @app.handler
+    def work(order: int) -> None:
+        site.done.append(order)
+
+    jobs = resume.submit_all((name, name) for name in "abcd")
+    site.recover()
+    for job in jobs:
+        job.deliver("approval")
+    work.submit_all((str(order), order) for order in range(4))
+    site.recover()
+
+    assert site.done == [0, "a", 1, "b", 2, "c", 3, "d"]

@@ -459,3 +459,160 @@ def test_sleeps_that_were_renamed_once_start_again(site: Site, app: App) -> None
     job = fulfil.submit(1, id="a")
     site.run()
     assert status(job) == COMPLETED
+
+
+def test_job_that_completes_without_an_earlier_effect_logs_it(site: Site, app: App) -> None:
+    charge, is_first = site.effect("charge"), Stub(True, False)
+
+    @app.handler(on_diverged="continue")
+    def fulfil(order: int) -> None:
+        if is_first():
+            charge()
+        app.sleep("nap", 60)
+
+    fulfil.submit(1, id="a")
+    site.run()
+
+    assert site.logger.only("effect_not_replayed").values["op_id"] == "a"
+
+
+def test_replay_may_not_leave_out_an_effect_whose_outcome_is_unknown(site: Site, app: App) -> None:
+    mail, is_first = site.effect("mail"), Stub(True, False)
+
+    @app.effect
+    def charge() -> None:
+        raise Boom
+
+    @charge.reconcile
+    def find_charge() -> None:
+        return None
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if is_first():
+            charge()
+        else:
+            mail()
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert (status(job), site.done) == (DIVERGED, [])
+
+
+def test_second_patch_is_new_although_the_first_was_not_reached(site: Site, app: App) -> None:
+    name = Stub("first", "second")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        site.done.append(app.patched(name()))
+        if name.count == 1:
+            raise NotPerformed
+
+    fulfil.submit(1, id="a")
+    site.run()
+
+    assert site.done == [True, True]
+
+
+def test_patch_after_a_recorded_one_is_new(site: Site, app: App) -> None:
+    is_old = Stub(True, False)
+
+    @app.handler
+    def fulfil(order: int) -> bool:
+        app.patched("first")
+        if is_old():
+            raise NotPerformed
+        return app.patched("second")
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert job.result(0) is True
+
+
+def test_patch_keeps_its_answer_through_several_replays(site: Site, app: App) -> None:
+    mail, answers = site.effect("mail"), []
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        answers.append(app.patched("mail"))
+        app.sleep("before", 60)
+        mail()
+        app.sleep("after", 60)
+
+    fulfil.submit(1, id="a")
+    site.run()
+
+    assert answers == [True] * 3
+
+
+def test_equal_calls_in_one_job_share_the_effect(site: Site, app: App) -> None:
+    mail = site.effect("mail", key=lambda order: order)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        mail(order)
+        mail(order)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+
+    assert (status(job), site.done) == (COMPLETED, ["mail"])
+
+
+def test_replay_ignores_the_arguments_of_a_step_with_a_key(site: Site, app: App) -> None:
+    today = Stub("monday", "tuesday")
+
+    @app.step(key=lambda order: order)
+    def quote(order: int, day: str) -> str:
+        return day
+
+    @app.handler
+    def fulfil(order: int) -> str:
+        day = quote(order, today())
+        app.sleep("nap", 60)
+        return day
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert job.result(0) == "monday"
+
+
+def test_replay_may_leave_out_an_effect_that_was_cleared(site: Site, app: App) -> None:
+    charge, mail = site.effect("charge", key=lambda order: order), site.effect("mail")
+    is_first = Stub(True, False)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if is_first():
+            charge(order)
+        else:
+            mail()
+        app.sleep("nap", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    app.journal.clear_effect(("charge", 1), reason="refunded")
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["charge", "mail"])
+
+
+def test_patch_after_the_result_of_an_unrelated_job_is_new(site: Site, app: App) -> None:
+
+    @app.handler
+    def pack(order: int) -> None:
+        pass
+
+    @app.handler
+    def fulfil(order: int) -> bool:
+        other.result()
+        return app.patched("survey")
+
+    other = pack.submit(1, id="c", delay=60)
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert job.result(0) is True

@@ -7,9 +7,6 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from journal import App, Retry
-from journal._core.jobs.options import ScheduleSpec
-from journal._core.jobs.schedules import ticks_after
-from journal._store import TIME_MAX
 from tests.support.apps import DAY
 from tests.support.service import BY, Site
 from tests.support.stubs import Boom, Stub
@@ -212,11 +209,6 @@ def test_bad_schedule_raises_at_decoration(when: Any, options: Any, error: type[
         App(":memory:").schedule(when, **options)
 
 
-@pytest.mark.parametrize("when,after", [(60, TIME_MAX - 1), ("0 0 */20 2 1L", 0)])
-def test_schedule_may_run_out_of_ticks(when: Any, after: int) -> None:
-    assert list(ticks_after(ScheduleSpec(when, "UTC", UTC, "all", overlap=True), after)) == []
-
-
 @pytest.mark.parametrize("timezone", ["UTC", "Europe/London"])
 @pytest.mark.parametrize("missed", ["latest", "all"])
 def test_changed_schedule_keeps_a_missed_tick_of_both_expressions(site: Site, missed: str, timezone: str) -> None:
@@ -302,3 +294,19 @@ def test_daily_schedule_that_is_moved_runs_once_on_each_day(
     schedule(site, f"0 {new} * * *", timezone=timezone)
     site.run(until=datetime(2026, 1, 2, 12, tzinfo=UTC))
     assert [at.day for at in site.done] == [1, 2]
+
+
+def test_tick_is_added_between_two_jobs_of_a_backlog(site: Site, app: App) -> None:
+    @app.handler
+    def work(order: int) -> None:
+        site.done.append(order)
+        site.clock.advance(60 if order == 1 else 0)
+
+    @app.schedule(60)
+    def report(at: datetime) -> None:
+        site.done.append("report")
+
+    work.submit_all([("1", 1), ("2", 2)])
+    site.recover()
+
+    assert site.done == [1, "report", 2]

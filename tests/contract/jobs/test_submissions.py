@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
-from journal import App, IdentityConflictError, InvalidOperationError, Reducer
+from journal import App, IdentityConflictError, InvalidOperationError, JobConflictError, Reducer
 from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Stub
+from tests.support.threads import BlockingStub
 
 
 def test_handler_without_a_stream_uses_its_name(app: App) -> None:
@@ -134,3 +136,34 @@ def test_job_that_was_parked_before_it_started_keeps_its_delay(site: Site, app: 
     assert status(job) == ("waiting", "delay")
     site.recover(after=1)
     assert status(job) == COMPLETED
+
+
+def test_labels_are_computed_once(site: Site, app: App) -> None:
+    labels = Stub({"day": "monday"}, {"day": "tuesday"})
+
+    @app.handler(labels=lambda _: labels())
+    def work(order: int) -> None:
+        pass
+
+    job = work.submit(1, id="a")
+    site.recover()
+
+    assert job.info().labels == {"day": "monday"}
+
+
+def test_job_that_is_cancelled_but_still_running_cannot_be_erased(site: Site, app: App) -> None:
+    body = BlockingStub()
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        body()
+
+    job = fulfil.submit(1, id="a")
+    with app.worker():
+        try:
+            body.wait_until_entered()
+            job.cancel()
+            with pytest.raises(JobConflictError):
+                site.admin.erase("fulfil", "a", **BY)
+        finally:
+            body.open()

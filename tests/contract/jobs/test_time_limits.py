@@ -1,15 +1,17 @@
 """`run_timeout`, and calls that hang."""
 
 import asyncio
+import contextvars
 from typing import Any
 
 import pytest
 
 from journal import App, JournalBusyError, Retry
 from journal._core.jobs import intake
+from journal.app.worker import runner, services
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
-from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 
 @pytest.mark.parametrize("kind,options", [("step", {}), ("effect", {"idempotent": True, "not_performed": OSError})])
@@ -130,3 +132,24 @@ def test_jobs_beside_a_hung_call_are_rescued_if_the_first_reopening_fails(
             assert interrupted.result(TIMEOUT_SECONDS) == "proof"
         finally:
             socket.open()
+
+
+@pytest.mark.usefixtures("impatient")
+def test_handler_that_hangs_after_its_thread_was_suspended_is_abandoned(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "_STUCK_SECONDS", 0)
+    monkeypatch.setattr(services, "_OVERDUE_SECONDS", 0)
+    app, hang = site.deploy(concurrency=2), BlockingStub()
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        branch = contextvars.copy_context()
+        BackgroundCall(lambda: branch.run(app.sleep, "nap", 60))
+        hang()
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    hang.open()
+
+    assert (status(job), site.logger.only("handler_abandoned").values["op_id"]) == (("waiting", "sleep"), "a")

@@ -152,3 +152,18 @@ def test_replay_that_would_enqueue_another_value_is_parked(cluster: Site, method
     job = work.submit(1, id="w")
     cluster.run()
     assert (status(job), values.count) == (("parked", "diverged"), 2)
+
+
+def test_recovery_moves_every_page_of_the_outbox(cluster: Site) -> None:
+
+    @cluster.app.handler
+    def work(order: int) -> None:
+        pass
+
+    cluster.admin.pause("handler", "work", **BY)
+    ids = [str(order) for order in range(300)]
+    with connect(cluster.location) as connection:
+        work.submit_all([(job_id, 1) for job_id in ids], connection=connection)
+    cluster.recover()
+
+    assert [job.id for job in cluster.app.jobs()] == ids

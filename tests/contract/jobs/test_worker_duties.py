@@ -1,6 +1,9 @@
 """How workers share jobs, and what they do about corrupt rows and storage errors."""
 
+import asyncio
+import threading
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -11,7 +14,8 @@ from journal._core.jobs import lanes, reading, sweeps
 from journal._core.jobs.queue import Queue
 from journal._job_keys import TIMERS
 from journal.app.worker import dispatcher, services
-from tests.support.service import COMPLETED, Site, status
+from tests.support.races import Races
+from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub, wait_until
 
@@ -184,3 +188,87 @@ def test_lookup_in_progress_is_not_started_again(site: Site, monkeypatch: pytest
     site.recover()
 
     assert (charge(1), site.done) == ("found", ["lookup"])
+
+
+@pytest.mark.usefixtures("eager")
+def test_worker_adds_a_tick_that_a_pause_has_held_back(site: Site, app: App) -> None:
+
+    @app.schedule(60)
+    def report(at: datetime) -> None:
+        site.done.append(at.minute)
+
+    @app.handler
+    def work(order: int) -> None:
+        pass
+
+    site.admin.pause("handler", "report", **BY)
+    site.clock.advance(60)
+    with app.worker():
+        work.submit(1, id="a").result(TIMEOUT_SECONDS)  # The worker has now seen the pause.
+        site.admin.resume("handler", "report", **BY)
+        wait_until(lambda: site.done)
+
+    assert site.done == [1]
+
+
+def test_job_whose_end_was_never_sent_to_the_store_runs_again(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    body = Stub(lambda: monkeypatch.setattr(Queue, "_read_submitted", Stub(JournalBusyError("journal", 1))), "done")
+
+    @app.handler
+    def work(order: int) -> str:
+        return body()
+
+    job = work.submit(1, id="a")
+    with pytest.raises(JournalBusyError):
+        site.recover()
+    monkeypatch.undo()
+    site.recover()
+
+    assert job.result(0) == "done"
+
+
+def test_job_starts_no_effect_after_its_recovery_was_interrupted(
+    site: Site, races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app, is_stopping = site.deploy(concurrency=2), threading.Event()
+    races.before(services.Services, "unlist", is_stopping.set)
+    mail = site.effect("mail")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        monkeypatch.setattr(Queue, "needs_intake", Stub(SystemExit()))  # As a signal handler would.
+        wait_until(is_stopping.is_set)
+        mail()
+
+    job = fulfil.submit(1, id="a")
+    with pytest.raises(SystemExit):
+        site.recover()
+
+    assert (status(job), site.done) == (("pending", None), [])
+
+
+def test_step_finishes_although_it_is_cancelled_during_a_shutdown(site: Site, app: App, races: Races) -> None:
+    is_stopping, may_finish = threading.Event(), asyncio.Event()
+    races.before(services.Services, "unlist", is_stopping.set)
+
+    @app.step
+    async def quote() -> None:
+        site.done.append("started")
+        await may_finish.wait()
+        site.done.append("finished")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        task = asyncio.ensure_future(quote())
+        await asyncio.to_thread(wait_until, is_stopping.is_set)
+        task.cancel()
+        await asyncio.wait([task])
+        may_finish.set()
+
+    fulfil.submit(1, id="a")
+    with app.worker():
+        wait_until(lambda: site.done)
+
+    assert site.done == ["started", "finished"]
