@@ -1,1 +1,0 @@
-"""Mutation tests for the modules that decide whether an effect runs."""
