@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed, Retry
-from journal._core.jobs import calls, changes, children, schedules, sweeps, topics, waits
+from journal._core.jobs import calls, changes, children, intake, schedules, sweeps, topics, waits
 from journal._core.jobs.calls import JobCall
 from journal._core.jobs.queue import Queue
 from journal._core.log import append
@@ -203,3 +203,19 @@ def test_last_attempt_does_not_park_the_job_if_another_caller_has_just_succeeded
     site.recover()
 
     assert (job.result(0), send.count) == ("sent", 2)
+
+
+def test_priority_applies_although_a_job_is_cancelled_during_the_intake(site: Site, app: App, races: Races) -> None:
+    @app.handler(priority=lambda number: number)
+    def work(number: int) -> None:
+        site.done.append(number)
+
+    work.submit(1, id="low")
+    site.admin.pause("handler", "work", **BY)
+    site.recover()
+    site.admin.resume("handler", "work", **BY)
+    _, cancelled = work.submit_all([("high", 9), ("cancelled", 5)])
+    races.before(intake, "prepare", cancelled.cancel)
+    site.recover()
+
+    assert site.done == [9, 1]
