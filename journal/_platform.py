@@ -49,10 +49,6 @@ if sys.platform == "win32":
     _lock_file = _bind("LockFileEx", BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD, LPVOID)
     _reopen_file = _bind("ReOpenFile", HANDLE, HANDLE, DWORD, DWORD, DWORD)
     _unlock_file = _bind("UnlockFile", BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD)
-    _create_job = _bind("CreateJobObjectW", HANDLE, LPVOID, LPCWSTR)
-    _configure_job = _bind("SetInformationJobObject", BOOL, HANDLE, DWORD, LPVOID, DWORD)
-    _join_job = _bind("AssignProcessToJobObject", BOOL, HANDLE, HANDLE)
-    _terminate_job = _bind("TerminateJobObject", BOOL, HANDLE, DWORD)
     _GENERIC_READ, _GENERIC_WRITE, _SHARE_ALL, _OPEN_EXISTING, _BACKUP_SEMANTICS = 1 << 31, 1 << 30, 7, 3, 1 << 25
     _ERROR_LOCK_VIOLATION, _ERROR_NOT_LOCKED, _ERROR_ALREADY_EXISTS = 33, 158, 183
     SHARED, EXCLUSIVE, UNLOCKED = 1, 3, 0  # flags of LockFileEx, with LOCKFILE_FAIL_IMMEDIATELY
@@ -620,64 +616,26 @@ def exit_on_broken_pipe() -> None:
             signal.raise_signal(signal.SIGPIPE)
 
 
-# Process groups for journal.testing. On Windows, a group is a named job object.
+# Process groups for journal.testing. Windows has none.
 
-GROUP_KILL_STATUS: Final[int] = 137 if sys.platform == "win32" else -9
+GROUP_KILL_STATUS: Final = -9
 """The status of a process after `kill_group`."""
-_GROUP_VARIABLE: Final = "JOURNAL_TESTING_GROUP"
 _DUMP_SECONDS: Final = 5.0
-_POLL_MILLISECONDS_MAX: Final = 2**31 - 1
 _PR_SET_PDEATHSIG: Final = 1
 
 
 def current_group() -> int:
-    """Return the group of a process that `fork_group` started, or that called `join_group`."""
-    if sys.platform == "win32":
-        return int(os.environ[_GROUP_VARIABLE])
-    else:
+    """Return the group of a process that `fork_group` started."""
+    if sys.platform != "win32":
         return os.getpgrp()
+    raise NotImplementedError("Windows has no process groups")
 
 
 def kill_group(group: int) -> None:
     """Kill all processes of a group without letting them clean up."""
-    if sys.platform == "win32":
-        with _open_job(group) as job:
-            _terminate_job(job, GROUP_KILL_STATUS)
-    else:
+    if sys.platform != "win32":
         with contextlib.suppress(PermissionError, ProcessLookupError):  # macOS cannot signal a group of zombies
             os.killpg(group, signal.SIGKILL)
-
-
-if sys.platform == "win32":
-
-    @contextlib.contextmanager
-    def _open_job(group: int) -> Iterator[int]:
-        job = _create_job(None, f"journal-group-{group}")
-        try:
-            yield job
-        finally:
-            _close_handle(job)
-
-
-@contextlib.contextmanager
-def new_group() -> Iterator[dict[str, str]]:
-    """Create a process group on Windows, and provide the environment variables that a child needs for `join_group`.
-
-    The group's processes are killed when the block ends or this process dies.
-    """
-    group = int.from_bytes(os.urandom(7))
-    with contextlib.ExitStack() as stack:
-        if sys.platform == "win32":
-            limits = struct.pack("16xI124x", 0x2000)  # JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
-            _configure_job(stack.enter_context(_open_job(group)), 9, limits, len(limits))  # 9: extended limits
-        yield os.environ | {_GROUP_VARIABLE: str(group)}
-
-
-def join_group() -> None:
-    """Add this process and its future children to the group that its parent created with `new_group`."""
-    if sys.platform == "win32":
-        with _open_job(current_group()) as job:
-            _join_job(job, HANDLE(-1))
 
 
 def fork_group(main: Callable[[], NoReturn], timeout: float, output: int) -> tuple[int, bool]:
@@ -700,42 +658,31 @@ def fork_group(main: Callable[[], NoReturn], timeout: float, output: int) -> tup
                 main()
             finally:
                 os._exit(1)
+        status = None
         try:
             with contextlib.suppress(OSError):
                 os.setpgid(pid, pid)  # the child does this too; either process may run first
-            if timed_out := not _wait_for_exit(pid, timeout):
+            status = _wait_for_exit(pid, timeout)
+            timed_out = status is None
+            if timed_out:
                 os.kill(pid, dump_signal)
-                _wait_for_exit(pid, _DUMP_SECONDS)
+                status = _wait_for_exit(pid, _DUMP_SECONDS)
         finally:
-            kill_group(pid)
-            status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        return status, timed_out
+            kill_group(pid)  # the ID is not reused while the group has a member
+            if status is None:
+                status = os.waitpid(pid, 0)[1]
+        return os.waitstatus_to_exitcode(status), timed_out
     raise NotImplementedError("Windows cannot fork")
 
 
-def _wait_for_exit(pid: int, seconds: float) -> bool:
-    """Return whether a child exits in time. Do not reap it, so that its process group ID cannot be reused."""
-    has_exited = True
-    if sys.platform == "linux" and not hasattr(os, "pidfd_open"):  # as in conda-forge's builds of Python
+if sys.platform != "win32":
+
+    def _wait_for_exit(pid: int, seconds: float) -> int | None:
+        """Return a child's wait status, or `None` if it does not exit in time. Only polling works on every system."""
         deadline = time.monotonic() + seconds
-        while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
-            if time.monotonic() >= deadline:
-                return False
+        while time.monotonic() < deadline:
             time.sleep(0.001)
-    elif sys.platform == "linux":
-        process = os.pidfd_open(pid)
-        try:
-            poll = select.poll()
-            poll.register(process, select.POLLIN)
-            has_exited = bool(poll.poll(min(seconds * 1_000, _POLL_MILLISECONDS_MAX)))
-        finally:
-            os.close(process)
-    elif sys.platform == "darwin":
-        deadline = time.monotonic() + seconds
-        with contextlib.suppress(psutil.NoSuchProcess):
-            child = psutil.Process(pid)
-            while child.status() != psutil.STATUS_ZOMBIE:
-                if time.monotonic() >= deadline:
-                    return False
-                time.sleep(0.002)
-    return has_exited
+            exited, status = os.waitpid(pid, os.WNOHANG)
+            if exited:
+                return status
+        return None

@@ -34,8 +34,7 @@ def crash_points(
     The service is killed at each line of your code, and before and after each commit, effect, lookup and request to a
     `FakeRecipient`. Each of these crash points is tested separately, with a new journal and reset counts.
 
-    The scenario runs in a forked process and is killed with SIGKILL. On Windows it runs in a new interpreter, so it and
-    the fake providers must be picklable.
+    The scenario runs in a forked process and is killed with SIGKILL.
 
     Args:
         scenario: A plain or `async def` function that takes a path. It must open a journal there, for example with
@@ -49,6 +48,7 @@ def crash_points(
             assumed to be equal.
 
     Raises:
+        NotImplementedError: On Windows, which cannot fork.
         RuntimeError: If the scenario raises or times out. Also if, even without a crash, it creates no journal, never
             calls one of the providers, performs an effect twice, or uses keys that vary or match no effect.
         TypeError: If no fake provider is given, or an argument has the wrong type.
@@ -101,6 +101,7 @@ def after_crash(
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
 
     Raises:
+        NotImplementedError: On Windows, which cannot fork.
         RuntimeError: If the scenario finishes before the crash point, or `crash_points` would reject it, for example
             because it raises or times out.
         TypeError: If no fake provider is given, or an argument has the wrong type.

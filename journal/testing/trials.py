@@ -70,6 +70,8 @@ class Runner(msgspec.Struct, frozen=True):
     faults_enabled: bool = True
 
     def __post_init__(self) -> None:
+        if not _platform.HAS_FORK:
+            raise NotImplementedError("crash tests need `os.fork`, which Windows lacks; run them on Linux or macOS")
         if not callable(self.scenario):
             raise TypeError(f"scenario must be a function that takes a path; got {self.scenario!r}")
         if not self.recipients:
@@ -108,7 +110,7 @@ class Runner(msgspec.Struct, frozen=True):
             RuntimeError: If the scenario fails or times out. It may call `sys.exit` with an error only while an effect
                 is uncertain.
         """
-        result = run_in_child(partial(self._child_main, path, crash), self.timeout, self.recipients)
+        result = run_in_child(partial(self._child_main, path, crash), self.timeout)
         if point := _describe_crash(result, crash):
             return Trace(crashed_at=point)
         trace = None
@@ -229,7 +231,7 @@ def _describe_crash(result: ProcessResult, crash: Crash | None) -> str:
 def _describe_failure(result: ProcessResult, timeout: float) -> str:
     if result.timed_out:
         text = f"timed out after {timeout} s:\n{result.output}"
-        if _platform.HAS_FORK and threading.active_count() > 1:
+        if threading.active_count() > 1:
             text += "hint: A lock that another thread held during the fork is never released in the scenario."
         return text
     if result.status > 0 and result.output:

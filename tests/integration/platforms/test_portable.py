@@ -12,6 +12,7 @@ import pytest
 import journal
 from journal.testing import FakeRecipient, crash_points
 from tests.conftest import ROOT
+from tests.support.platforms import needs_fork
 
 SHOP = """
 import journal
@@ -26,6 +27,7 @@ def safe(path):
 GROW = "import sys, journal; journal.open(sys.argv[1], map_size=2**20).append('s', 'x' * 2**22, op_id='large')"
 
 
+@needs_fork
 def test_crash_points_finds_a_duplicate_in_a_closure(fake_recipient: FakeRecipient) -> None:
     def unsafe(path: str) -> None:
         with journal.open(path) as j:
@@ -34,15 +36,24 @@ def test_crash_points_finds_a_duplicate_in_a_closure(fake_recipient: FakeRecipie
     assert crash_points(unsafe, fake_recipient, points_max=3).duplicated
 
 
+@needs_fork
 def test_crash_points_shares_a_global_recipient(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(SHOP)
     code = "import shop, journal.testing as t; r = t.crash_points(shop.safe, shop.bank, points_max=2); print(r.crash_count, r.duplicated, r.lost)"
     assert subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True) == "2 [] []\n"
 
 
+@needs_fork
 def test_crash_points_stops_a_scenario_that_hangs(fake_recipient: FakeRecipient) -> None:
     with pytest.raises(RuntimeError, match="timed out"):
         crash_points(lambda _: threading.Event().wait(), fake_recipient, timeout=0.2)
+
+
+def test_crash_points_is_refused_without_fork(fake_recipient: FakeRecipient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._platform.HAS_FORK", False)
+
+    with pytest.raises(NotImplementedError, match="run them on Linux or macOS"):
+        crash_points(print, fake_recipient)
 
 
 @pytest.mark.parametrize("readonly", [False, True])

@@ -22,21 +22,23 @@ import journal  # noqa: F401 - preloaded for all children
 
 from .processes import REQUEST_BYTES_MAX, Child, Processes
 
+POLL_SECONDS = 0.002
+
 
 def serve(listener: socket.socket, client: socket.socket) -> None:
     """Fork a child for each request until standard input closes."""
     logging.getLogger("journal").addHandler(logging.NullHandler())  # Failures are injected on purpose.
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # pytest handles Ctrl-C.
     gc.freeze()  # A collection in a child would copy every shared page.
-    children: dict[int, tuple[int, Connection]] = {}
+    children: dict[int, Connection] = {}
     while True:
-        ready = wait([sys.stdin.fileno(), listener, *children])
-        for descriptor in children.keys() & set(ready):
-            pid, channel = children.pop(descriptor)
-            os.close(descriptor)
-            status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-            with channel, contextlib.suppress(OSError):  # The requester may have exited.
-                channel.send(("exit", status))
+        ready = wait([sys.stdin.fileno(), listener], POLL_SECONDS if children else None)
+        for pid in list(children):
+            exited, status = os.waitpid(pid, os.WNOHANG)
+            if not exited:
+                continue
+            with children.pop(pid) as channel, contextlib.suppress(OSError):  # The requester may have exited.
+                channel.send(("exit", os.waitstatus_to_exitcode(status)))
         if sys.stdin.fileno() in ready:
             return
         if listener in ready:
@@ -46,11 +48,10 @@ def serve(listener: socket.socket, client: socket.socket) -> None:
             pid = os.fork()
             if pid == 0:
                 listener.close()
-                for descriptor, (_, other) in children.items():
-                    os.close(descriptor)
+                for other in children.values():
                     other.close()
                 run_child(channel, client, target, args, kwargs)
-            children[os.pidfd_open(pid)] = (pid, channel)
+            children[pid] = channel
 
 
 def run_child(channel: Connection, client: socket.socket, target: Any, args: Any, kwargs: Any) -> NoReturn:
