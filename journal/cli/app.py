@@ -1,10 +1,8 @@
 """The Typer application: command registration and usage errors."""
 
-import contextlib
-import difflib
 import importlib.metadata
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -18,8 +16,8 @@ from journal.cli.backup import backup, confirm_restored, restore
 from journal.cli.common import fail
 from journal.cli.compact import compact
 from journal.cli.demo.command import demo
-from journal.cli.effects import acknowledge, effects, late
-from journal.cli.log import export, log
+from journal.cli.effects import acknowledge, effects
+from journal.cli.log import log
 from journal.cli.migrate import migrate
 from journal.cli.move import move
 from journal.cli.resolve import resolve
@@ -36,75 +34,43 @@ DISTRIBUTION = "effect-journal"
 
 _UsageError: Final[Any] = typer.BadParameter.__base__
 """The base class of parser errors, which Typer does not export."""
-_HARMLESS: Final = (
-    *("status", "jobs", "show", "ui", "check", "schedules", "demo"),
-    *("effects", "audit", "verify", "log", "stats", "backup", "outbox", "owners"),
-)
-"""The commands that change nothing in a journal. No other is suggested for an unknown command."""
-
-
-@contextlib.contextmanager
-def _handle_usage_errors(ctx: Any) -> Iterator[None]:
-    """Report parser errors on one line, like all other errors."""
-    try:
-        yield
-    except _UsageError as error:
-        text = error.format_message()
-        for problem in getattr(error.__cause__, "errors", list)():  # Pydantic's message omits the value.
-            text = f"{text.rstrip('. ')} (got {problem['input']!r})"
-        message, _, guess = text.partition("Did you mean")
-        advice = f"did you mean{guess}" if guess else f"see {ctx.command_path} --help"
-        fail(f"{message[0].lower()}{message[1:].rstrip('. ')}; {advice}")
-
-
-def _decode_utf8(value: Any) -> Any:
-    """Decode a text argument as UTF-8, regardless of the locale."""
-    if isinstance(value, list | tuple):
-        return [_decode_utf8(item) for item in value]
-    if type(value) is not str:  # Paths may contain arbitrary bytes.
-        return value
-    try:
-        return value.encode(errors="surrogateescape").decode()
-    except UnicodeError:
-        fail(f"{value} is not valid UTF-8; convert it with `iconv -t UTF-8`")
 
 
 class _Command(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        with _handle_usage_errors(ctx):
-            if (default := os.environ.get("JOURNAL_URL")) and self.params[0].name == "path":
-                parsed = self.make_parser(ctx).parse_args(list(args))[0]
-                first = str(parsed.get("path"))
-                has_location = is_postgres_url(first) or os.access(Path(first, "data.mdb"), os.F_OK)
-                if not has_location and not isinstance(parsed.get("target"), str):  # An app has its own.
-                    args = [default, *args]
-            return super().parse_args(ctx, args)
-
-    def invoke(self, ctx: Any) -> Any:
-        ctx.params = {name: _decode_utf8(value) for name, value in ctx.params.items()}
-        return super().invoke(ctx)
+        """Use `JOURNAL_URL` if the arguments do not start with a journal."""
+        if (default := os.environ.get("JOURNAL_URL")) and self.params[0].name == "path":
+            parsed = self.make_parser(ctx).parse_args(list(args))[0]
+            first = str(parsed.get("path"))
+            has_location = is_postgres_url(first) or os.access(Path(first, "data.mdb"), os.F_OK)
+            if not has_location and not isinstance(parsed.get("target"), str):  # An app has its own.
+                args = [default, *args]
+        return super().parse_args(ctx, args)
 
 
 class _Commands(TyperGroup):
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        with (
-            _handle_usage_errors(ctx) if args else contextlib.nullcontext()
-        ):  # Without arguments, Typer prints the help.
-            return super().parse_args(ctx, args)
-
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Find a command whose name has one word or two."""
         if (name := " ".join(args[:2])) in self.commands:
             args = [name, *args[2:]]
-        if args[0] not in self.commands and not args[0].startswith("-") and not ctx.resilient_parsing:
-            guesses = difflib.get_close_matches(args[0], _HARMLESS, n=1)
-            advice = f"did you mean {guesses[0]!r}?" if guesses else f"see {ctx.command_path} --help"
-            fail(f"no such command {args[0]!r}; {advice}")
-        with _handle_usage_errors(ctx):
-            return super().resolve_command(ctx, args)
+        return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Print the parser's errors with `fail`, because the arguments that they quote may contain a password."""
+        try:
+            return super().invoke(ctx)
+        except _UsageError as error:
+            fail(error.format_message())
 
 
-# Markdown mode rewraps docstrings to the terminal width.
-app = typer.Typer(cls=_Commands, no_args_is_help=True, pretty_exceptions_show_locals=False, rich_markup_mode="markdown")
+# Markdown mode rewraps docstrings to the terminal width. A suggestion could name a destructive command.
+app = typer.Typer(
+    cls=_Commands,
+    no_args_is_help=True,
+    pretty_exceptions_show_locals=False,
+    rich_markup_mode="markdown",
+    suggest_commands=False,
+)
 
 
 def _print_version(requested: bool) -> None:
@@ -166,8 +132,6 @@ _SUBCOMMANDS: dict[str, Callable[..., None]] = {
 }
 """The help of their parents lists these."""
 ALIASES: dict[str, Callable[..., None]] = {
-    "export": export,
-    "late": late,
     "mark-restored": postgres.mark_restored,
     "streams": streams,
 }

@@ -210,14 +210,8 @@ def print_table(rows: list[dict[str, Any]], columns: tuple[str, ...], as_json: b
         for row in rows:
             print_json(row)
         return
-    formats: dict[str, Any] = {
-        "at": format_time,
-        "key": format_key,
-        "proof": lambda proof: format_json(proof) or "null",
-    }
-    print_rows(
-        ([formats[name](row[name]) if name in formats else row[name] for name in columns] for row in rows), columns
-    )
+    cells = ([format_time(row[name]) if name == "at" else row[name] for name in columns] for row in rows)
+    print_rows(cells, columns)
 
 
 def print_report(text: str, as_json: bool, **fields: object) -> None:

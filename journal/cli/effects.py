@@ -8,9 +8,6 @@ from typing import Annotated
 import typer
 
 from journal import EffectRecord
-from journal._codec.keys import decode_key
-from journal._codec.payloads import decode_json
-from journal._core.effects.reading import read_late_events
 from journal.admin import Admin, Duplicate
 from journal.cli import actions, common
 
@@ -35,9 +32,6 @@ def effects(
     duplicates: Annotated[
         bool, typer.Option("--duplicates", help="List the at-most-once effects that are known to have run twice.")
     ] = False,
-    only_late: Annotated[
-        bool, typer.Option("--late", help="List the outcomes that arrived after another had been recorded.")
-    ] = False,
     prefix: Annotated[
         str | None,
         typer.Option("--prefix", metavar="KEY", help="Show only keys with this prefix (a JSON array for tuple keys)."),
@@ -51,12 +45,12 @@ def effects(
     With `--unfinished` or `--duplicates`, exits with 1 if there are any. For a health check, use `journal status`. Once
     you have dealt with an effect that happened twice, run `journal effects acknowledge`.
     """
-    if unfinished + uncertain + duplicates + only_late > 1:
-        common.fail("pass only one of --unfinished, --uncertain, --duplicates and --late")
-    if duplicates or only_late:
+    if unfinished + uncertain + duplicates > 1:
+        common.fail("pass only one of --unfinished, --uncertain and --duplicates")
+    if duplicates:
         if (prefix, after, limit) != (None, None, None):
-            common.fail("--duplicates and --late cannot be combined with --prefix, --after or --limit")
-        (_duplicates if duplicates else late)(path, as_json)
+            common.fail("--duplicates cannot be combined with --prefix, --after or --limit")
+        _duplicates(path, as_json)
         return
     if unfinished and (after is not None or limit is not None):
         common.fail("--unfinished cannot be combined with --after or --limit")
@@ -137,23 +131,6 @@ def acknowledge(
         if not admin.acknowledge(parsed, actor=actor, reason=reason, expected_position=position):
             common.fail(f"{text} has no such duplicate; see `journal effects --duplicates`", common.EXIT_FOUND)
     common.print_report(f"the duplicate of {text} was acknowledged", as_json, key=parsed)
-
-
-def late(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """Run `journal effects --late`."""
-    with common.open_journal(path) as j:
-        events = {row.position: row.record for row in read_late_events(j._store)}  # noqa: SLF001 - no public method
-    rows = [
-        {
-            "position": position,
-            "at": event.at,
-            "key": decode_key(event.key),
-            "outcome": event.reason,
-            "proof": decode_json(event.proof or b"null"),
-        }
-        for position, event in sorted(events.items())
-    ]
-    common.print_table(rows, ("position", "at", "key", "outcome", "proof"), as_json)
 
 
 def _truncate(text: str) -> str:

@@ -12,7 +12,6 @@ import typer
 
 from journal import LogEntry, _platform
 from journal.cli import common
-from journal.cli.progress import progress
 
 
 def log(
@@ -22,17 +21,9 @@ def log(
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Print new records as they are committed, until Ctrl-C.")
     ] = False,
-    exports: Annotated[
-        bool, typer.Option("--export", help="Print JSON Lines: a header, then every record as it is stored.")
-    ] = False,
     as_json: common.AsJson = False,
 ) -> None:
     """Print the journal's raw records, oldest first."""
-    if exports:
-        if after or limit or follow:
-            common.fail("--export prints the whole journal; omit --after, --limit and --follow")
-        export(path)
-        return
     if follow:
         threading.Thread(target=_platform.exit_on_broken_pipe, daemon=True).start()
     normal_exits = [KeyboardInterrupt] if follow else []
@@ -42,7 +33,7 @@ def log(
                 after = entry.position
                 limit = None if limit is None else limit - 1
                 if as_json:
-                    common.print_json(flatten(entry))
+                    common.print_json(_flatten(entry))
                 else:
                     common.print_line(_format_entry(entry))
             sys.stdout.flush()
@@ -51,21 +42,7 @@ def log(
             j.wait(after)
 
 
-def export(path: common.JournalPath, as_json: common.AsJson = True) -> None:  # noqa: ARG001 - every command accepts --json
-    """Run `journal log --export`."""
-    with common.open_journal(path) as j:
-        counts = j.stats()
-        common.print_json(
-            {"journal_id": counts.journal_id, "format_version": counts.format_version, "head": counts.head}
-        )
-        # A progress bar would interfere with records printed to the terminal.
-        with progress("exporting", counts.head, hidden=sys.stdout.isatty()) as on_progress:
-            for entry in j.log(limit=counts.head or None):
-                common.print_json(flatten(entry))
-                on_progress(entry.position)
-
-
-def flatten(entry: LogEntry) -> dict[str, Any]:
+def _flatten(entry: LogEntry) -> dict[str, Any]:
     """Convert a log entry to a flat JSON object."""
     return {"position": entry.position, "kind": entry.kind, "at": entry.at, **entry.fields}
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 import typer
-from rich.console import Console
 
 from journal import EffectEvent, EffectPrunedError, LogEntry
 from journal.admin import Admin, JobDetail, Traceback
@@ -25,9 +24,8 @@ KeyArgument = Annotated[
     ),
 ]
 
-_MARKS = {"intent": "○", "accepted": "●", "uncertain": "?", "failed": "✗", "released": "~", "cleared": "-"}
-_STYLES = {"accepted": "green", "uncertain": "yellow", "failed": "red", "released": "yellow"}
 _DETAILS = ("key", "wait", "operation", "arguments", "proof", "value", "result", "reason", "error", "actor", "note")
+_EFFECT_DETAILS = ("attempt", "via", "reason", "error", "proof")
 _HINTS = {
     "intent": "the effect may have happened; the next call with this key reconciles or retries it",
     "failed": "the next call with this key retries the effect",
@@ -72,7 +70,7 @@ def show(
     if not events:
         common.fail(missing, common.EXIT_FOUND)
     if not as_json:
-        _print_history(events, Console())
+        _print_effect(events)
         for name, value in context.items():
             common.print_line(f"{name} {common.format_json(value)}")
         _print_tracebacks(tracebacks)
@@ -133,38 +131,19 @@ def _print_tracebacks(tracebacks: list[Traceback]) -> None:
         common.print_traceback(failure)
 
 
-def _print_timeline(entries: list[LogEntry]) -> None:
+def _print_timeline(entries: list[LogEntry], names: tuple[str, ...] = _DETAILS) -> None:
     rows = []
     for entry in entries:
         fields, kind = entry.fields, entry.kind.removeprefix("durability/")
         event = f"job {fields['status']}" if "status" in fields else f"{kind} {fields.get('phase', '')}"
-        details = [
-            f"{name} {common.format_json(fields[name])}" for name in _DETAILS if fields.get(name) not in (None, "")
-        ]
+        details = [f"{name} {common.format_json(fields[name])}" for name in names if fields.get(name) not in (None, "")]
         details += [f"due {common.format_time(fields['due_at'])}"] if fields.get("due_at") else []
         rows.append((entry.position, common.format_time(entry.at), event, "  ".join(details)))
     common.print_rows(rows)
 
 
-def _print_history(events: list[EffectEvent], console: Console) -> None:
+def _print_effect(events: list[EffectEvent]) -> None:
     first = events[0]
-    title = f"{common.format_key(first.key)}  ({first.guarantee.replace('_', ' ')})"
-    console.print(title, markup=False, highlight=False, soft_wrap=True)
-    before = first.at
-    for event in events:
-        mark = f"{_MARKS.get(event.phase, '!')} {event.phase:<9}"
-        since = "" if event is first else f"+{common.format_duration(event.at - before)}"
-        before = event.at
-        console.print(f"{event.position:>8}  {common.format_time(event.at)}  {since:>12}  ", end="", highlight=False)
-        console.print(mark, end="", style=_STYLES.get(event.phase), markup=False, highlight=False)
-        console.print(
-            f"  {common.escape(format_details(event))}".rstrip(), markup=False, highlight=False, soft_wrap=True
-        )
-
-
-def format_details(event: EffectEvent) -> str:
-    """Format an event's attempt, reason and result. The text is not escaped or truncated."""
-    fields: dict[str, Any] = {"attempt": event.attempt, "via": event.via, "reason": event.reason, "error": event.error}
-    if event.phase == "accepted":
-        fields["proof"] = msgspec.json.encode(event.proof).decode()
-    return "  ".join(f"{name} {value}" for name, value in fields.items() if value is not None)
+    common.print_line(f"{common.format_key(first.key)}  ({first.guarantee.replace('_', ' ')})")
+    entries = [LogEntry(event.position, "effect", event.at, msgspec.structs.asdict(event)) for event in events]
+    _print_timeline(entries, _EFFECT_DETAILS)

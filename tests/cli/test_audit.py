@@ -53,7 +53,7 @@ def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> 
     mailer.app.close()
 
     assert run("audit", path, log).exit_code == 0
-    assert {"pruned", "tombstones"} <= {line.get("kind") for line in run_json("export", path)}
+    assert {"pruned", "tombstones"} <= {line.get("kind") for line in run_json("log", path)}
     for command in (["log"], ["status"], ["jobs"], ["verify"]):
         assert run(*command, path).exit_code == 0
 
@@ -297,7 +297,7 @@ def test_position_outside_the_journal_is_reported(path: Path, tmp_path: Path) ->
 
 
 def test_warning_level_log_needs_no_info_events(path: Path, tmp_path: Path) -> None:
-    (head,) = run_json("export", path)[:1]
+    (head,) = run_json("stats", path)[:1]
     line = {"event": "effect_unresolved", "journal_id": head["journal_id"], "position": 6, "attempt": 1}
     uncertain = {"event": "effect_uncertain", "journal_id": head["journal_id"], "position": 9, "attempt": 1}
     (tmp_path / "log").write_text(f"{json.dumps(line)}\n{json.dumps(uncertain)}\n")

@@ -219,7 +219,6 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
         ["streams"],
         ["show", key],
         ["show", f"{hostile}?"],
-        ["export"],
         ["log", "--json"],
     )
     printed = [run(command, tmp_path / "journal", *options).output for command, *options in commands]
@@ -392,12 +391,9 @@ def test_verify_exits_with_1_on_corruption(path: Path) -> None:
     assert "position 2" in result.stdout
 
 
-def test_export_prints_a_header_and_every_record(path: Path) -> None:
-    header, *entries = run_json("export", path)
+def test_log_prints_every_record_as_json(path: Path) -> None:
+    entries = run_json("log", path)
 
-    assert header["head"] == len(entries)
+    assert run_json("stats", path)[0]["head"] == len(entries)
     assert entries[1]["operation"] == {"order": 2}
     assert {entry["kind"] for entry in entries} == {"operation", "durability/effect", "durability/step"}
-    assert os.linesep.join(run("export", path).stdout.splitlines()[1:3]) == os.linesep.join(
-        run("log", path, "--json").stdout.splitlines()[:2]
-    )

@@ -127,7 +127,6 @@ def test_jobs_are_found_by_each_filter(collector: Collector, command: Command) -
         ("audit --app service:app --since yesterday", "not a time"),
         ("audit --app service:app --since 1h", "no effect has an audit function"),
         ("effects --duplicates --limit 1", "cannot be combined"),
-        ("log --export --limit 1", "whole journal"),
     ],
 )
 def test_malformed_command_changes_nothing(
@@ -264,7 +263,7 @@ def test_status_names_the_worker_of_a_running_call(postgres_url: str) -> None:
     assert re.search(r"bank +1 at once +1 +0 +saturated", output)
 
 
-@pytest.mark.parametrize("old, new", [("streams", "stats --streams"), ("export", "log --export")])
+@pytest.mark.parametrize("old, new", [("streams", "stats --streams")])
 def test_merged_command_still_works_under_its_old_name(path: Path, old: str, new: str) -> None:
     assert run_json(old, path) == run_json(*new.split(), path) != []
 

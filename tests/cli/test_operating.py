@@ -158,7 +158,7 @@ def test_job_of_a_retired_handler_can_be_erased(mailer: Mailer, command: Command
     assert "--handler" in command("erase a --reason request", 2).stderr
     command("erase a --handler unknown --reason request", 2)
     command("erase a --handler fulfil --reason request")
-    content = command("export").stdout
+    content = command("log --json").stdout
     assert "hello" not in content
     assert "other customer" in content
 

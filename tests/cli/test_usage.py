@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib.metadata
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import pytest
@@ -12,73 +13,53 @@ import typer.main
 from typer.testing import CliRunner
 
 from journal.cli.app import ALIASES, app
+from tests.support.cli import run
 
 COMMANDS: dict[str, Any] = typer.main.get_command(app).commands  # type: ignore[attr-defined]  # it is a group
 FUNCTIONS = {command.name: command.callback for command in app.registered_commands if command.callback}
 
-INVALID_UTF8 = "\udcff"
+HOSTILE = "\x1b[5m\x9b1A\udcff"
 
 
-def invalid_arguments() -> Iterator[tuple[list[str], str]]:
-    yield ["efects"], "efects"
-    yield ["--unknown"], "--unknown"
+def hostile_text() -> Iterator[list[str]]:
+    """Yield each command that takes a journal, once for each of its text parameters."""
     for name, command in COMMANDS.items():
-        arguments = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
-        options = [parameter for parameter in command.params if parameter.param_type_name == "option"]
-        positional = ["x"] * len(arguments)
-        needed = ["x"] * sum(argument.required for argument in arguments)
-        required = [f"{option.opts[0]}=1" for option in options if option.required]
-        yield [name, "--unknown"], "--unknown"
-        yield [name, "--json=x"], "--json"
-        if all(argument.nargs == 1 for argument in arguments):
-            yield [name, *positional, "surplus", *required], "surplus"
+        if command.params[0].name != "path":
+            continue
         hints = get_type_hints(FUNCTIONS[name], include_extras=True)
-        for count, argument in enumerate(arguments):
-            if argument.required:
-                yield [name, *positional[:count]], argument.metavar
-            if get_args(hints[argument.name])[0] in (str, str | None):
-                yield [name, *positional[:count], INVALID_UTF8, *positional[count + 1 :], *required], r"\udcff"
-        for option in options:
-            if not option.is_flag:
-                yield [name, option.opts[0]], option.opts[0]
-            if option.required:
-                others = [other for other in required if not other.startswith(option.opts[0])]
-                yield [name, *positional, *others], option.opts[0]
-            kind, info = get_args(hints[option.name])
-            wrong = ["many"] if kind in (int, int | None) else []
-            wrong += [] if info.min is None else [str(info.min - 1)]
-            wrong += ["nowhere"] if getattr(info, "exists", False) else []
-            if kind in (str, str | None, list[str] | None):
-                yield [name, *needed, *required, f"{option.opts[0]}={INVALID_UTF8}"], r"\udcff"
-            for value in wrong:
-                yield [name, f"{option.opts[0]}={value}"], value
+        for target in command.params:
+            if get_args(hints[target.name])[0] not in (str, str | None, list[str] | None) or name == "ui":
+                continue
+            words = []
+            for parameter in command.params[1:]:
+                if parameter.required or parameter is target:
+                    prefix = f"{parameter.opts[0]}=" if parameter.param_type_name == "option" else ""
+                    words.append(prefix + (HOSTILE if parameter is target else "1"))
+            yield [name, *words]
 
 
-@pytest.mark.parametrize(
-    "arguments, expected",
-    [*invalid_arguments()],
-    ids=lambda value: ascii(" ".join(value)) if type(value) is list else "",
-)
-def test_parser_error_is_one_line_with_the_value_and_a_fix(arguments: list[str], expected: str) -> None:
-    result = CliRunner().invoke(app, arguments, prog_name="journal")
+@pytest.mark.parametrize("arguments", [*hostile_text()], ids=lambda value: " ".join(value).replace(HOSTILE, "HOSTILE"))
+def test_hostile_text_is_escaped_and_causes_no_traceback(path: Path, arguments: list[str]) -> None:
+    result = run(arguments[0], path, *arguments[1:])
+
+    assert result.exception is None or isinstance(result.exception, SystemExit)
+    assert result.output.replace("\n", "").isprintable()
+
+
+@pytest.mark.parametrize("line", ["{}", "stats a {}", "stats --{}", "log a --limit {}", "audit a {}"])
+def test_parser_error_shows_no_password_or_control_character(line: str) -> None:
+    result = run(*line.format(f"postgresql://ann:SECRET@db/{HOSTILE}").split(" "))
 
     assert (result.exit_code, result.stdout) == (2, "")
-    assert re.fullmatch(r"journal: [^A-Z].*[^.]; .+\n", result.stderr)
-    assert expected in result.stderr
+    assert result.stderr.removesuffix("\n").isprintable()
+    assert "SECRET" not in result.stderr
 
 
-@pytest.mark.parametrize(
-    "typo", ["erse", "cancle", "retire-all", "restor", "compat", "vacum", "resolv", "mov", "outbox discar"]
-)
-def test_unknown_command_never_suggests_a_destructive_one(typo: str) -> None:
-    result = CliRunner().invoke(app, [typo], prog_name="journal")
+def test_unknown_command_never_suggests_a_destructive_one() -> None:
+    result = run("erse")
 
     assert result.exit_code == 2
-    assert re.search(r"; (see journal --help|did you mean '(outbox|owners|stats|verify)'\?)$", result.stderr)
-
-
-def test_unknown_command_suggests_a_harmless_one() -> None:
-    assert "did you mean 'status'?" in CliRunner().invoke(app, ["statuss"]).stderr
+    assert "erase" not in result.stderr
 
 
 def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -> None:

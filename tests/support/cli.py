@@ -71,5 +71,5 @@ def json_logger(path: Path) -> Any:
 
 
 def log_line(path: Path, position: int) -> str:
-    (head,) = run_json("export", path)[:1]
+    (head,) = run_json("stats", path)[:1]
     return json.dumps({"event": "recovery_finished", "journal_id": head["journal_id"], "position": position}) + "\n"

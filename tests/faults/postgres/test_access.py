@@ -197,11 +197,9 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
         "log",
         "effects",
         "verify",
-        "export",
         "vacuum",
         "migrate",
         "owners",
-        "late",
         "outbox",
         "mark-restored",
     )

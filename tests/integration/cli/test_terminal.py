@@ -119,7 +119,6 @@ def test_bar_is_hidden_for_pipes_and_files(terminal: Terminal, tmp_path: Path) -
         (["verify", "PATH"], "verifying"),
         (["compact", "PATH", "orders", "--through", "1"], "compacting"),
         (["audit", "PATH", "LOG"], "comparing"),
-        (["export", "PATH"], "exporting"),
         (["backup", "PATH", "NEW"], "copying"),
         (["restore", "PATH", "NEW"], "copying"),
     ],
@@ -136,7 +135,7 @@ def test_long_commands_show_a_bar_without_json(
         return terminal.output()
 
     assert message in run("first")
-    assert message not in run("second", "--json") or arguments[0] == "export"
+    assert message not in run("second", "--json")
 
 
 def time_out() -> None:

@@ -52,8 +52,9 @@ def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_
     with journal.open(postgres_url) as j:
         j.effect("mail", run=send)
         assert run_json("owners", postgres_url) == []
-    assert run("late", postgres_url).output.split()[-3:] == ["mail", "accepted", '"first"']
-    assert run_json("effects", postgres_url, "--late") == run_json("late", postgres_url)
+    late = run("show", postgres_url, "mail").output.splitlines()[-1]
+    assert "effect late" in late
+    assert 'reason "accepted"  proof "first"' in late
 
 
 def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_url: str) -> None:
