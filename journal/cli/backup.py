@@ -102,7 +102,9 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
 
 
 def _print_result(head: Cursor, path: Path | str, as_json: bool) -> None:
-    if as_json:
-        common.print_json({"path": common.format_location(path), "head": int(head)})
-    else:
-        common.print_line(f"copied the journal through position {head} to {path}")
+    common.print_report(
+        f"copied the journal through position {head} to {path}",
+        as_json,
+        path=common.format_location(path),
+        head=int(head),
+    )

@@ -44,10 +44,9 @@ def compact(
         except InvalidCompactionError as error:
             common.fail(f"cannot compact {common.format_key(name)}: {_explain(error, j, through)}")
         behind = [saved.name for saved in j.cursors() if saved.name in passed and saved.cursor < floor]
-    if as_json:
-        common.print_json({"stream": name, "floor": int(floor)})
-    else:
-        common.print_line(f"{common.format_key(name)} is compacted through position {floor}")
+    common.print_report(
+        f"{common.format_key(name)} is compacted through position {floor}", as_json, stream=name, floor=int(floor)
+    )
     for cursor in behind:
         common.warn(
             f"saved cursor {common.format_key(cursor)} is no longer usable; move it to {floor} or later with Journal.save_cursor()"

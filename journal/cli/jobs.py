@@ -138,10 +138,7 @@ def retry(
         if job_id is None:
             filters = _filters(admin, labels, parent, handler=handler, prefix=prefix, error=error, group=group)
             preview = _preview(admin, "retry", filters, position)
-            if dry_run:
-                _print_preview(preview, as_json)
-            else:
-                _apply(admin, preview, actor, reason, as_json, accept_changes=accept_changes)
+            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, accept_changes=accept_changes)
             return
         job = _find(admin, job_id, handler)
         applied = admin.retry(
@@ -193,10 +190,7 @@ def cancel(
                 admin, labels, parent, handler=handler, status=status, prefix=prefix, error=error, group=group
             )
             preview = _preview(admin, "cancel", filters, position)
-            if dry_run:
-                _print_preview(preview, as_json)
-            else:
-                _apply(admin, preview, actor, reason, as_json)
+            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json)
             return
         job = _find(admin, job_id, handler)
         reason = actions.require_reason(reason)
@@ -238,8 +232,18 @@ def _print_preview(preview: Preview, as_json: bool) -> None:
 
 
 def _apply(
-    admin: Admin, preview: Preview, actor: str, reason: str | None, as_json: bool, *, accept_changes: bool = False
+    admin: Admin,
+    preview: Preview,
+    actor: str,
+    reason: str | None,
+    *,
+    dry_run: bool,
+    as_json: bool,
+    accept_changes: bool = False,
 ) -> None:
+    if dry_run:
+        _print_preview(preview, as_json)
+        return
     reason = actions.require_reason(reason)
     if preview.count:
         actions.confirm(f"{preview.action.capitalize()} {common.format_count(preview.count, 'job')}?")
@@ -348,10 +352,7 @@ def retire(
     with actions.open_admin(path, log) as admin:
         actions.confirm(f"Cancel all unfinished jobs of {common.format_key(handler)}?")
         count = admin.retire(handler, actor=actor, reason=reason)
-    if as_json:
-        common.print_json({"cancelled": count})
-    else:
-        common.print_line(f"retired {handler} (jobs cancelled: {count:,})")
+    common.print_report(f"retired {handler} (jobs cancelled: {count:,})", as_json, cancelled=count)
 
 
 def erase(
@@ -387,10 +388,7 @@ def erase(
             count = admin.erase(
                 handler, common.parse_name(targets[0]), actor=actor, reason=reason, expected_position=position
             )
-    if as_json:
-        common.print_json({"erased": count})
-    else:
-        common.print_line(f"records erased: {count:,}; now run `journal vacuum`")
+    common.print_report(f"records erased: {count:,}; now run `journal vacuum`", as_json, erased=count)
 
 
 def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> JobInfo:

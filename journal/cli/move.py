@@ -24,7 +24,9 @@ def move(
     """
     with common.handle_errors():
         head = locations.move(source, destination, partial(progress, hidden=as_json))
-        if as_json:
-            common.print_json({"path": common.format_location(destination), "head": int(head)})
-        else:
-            common.print_line(f"moved the journal through position {head} to {destination}")
+        common.print_report(
+            f"moved the journal through position {head} to {destination}",
+            as_json,
+            path=common.format_location(destination),
+            head=int(head),
+        )

@@ -1,6 +1,6 @@
 """`journal vacuum`."""
 
-from journal.cli.common import AsJson, JournalPath, open_journal, print_json, print_line
+from journal.cli.common import AsJson, JournalPath, open_journal, print_report
 
 
 def vacuum(path: JournalPath, as_json: AsJson = False) -> None:
@@ -10,7 +10,4 @@ def vacuum(path: JournalPath, as_json: AsJson = False) -> None:
     """
     with open_journal(path, readonly=False) as j:
         freed = j.vacuum()
-    if as_json:
-        print_json({"freed_bytes": freed})
-    else:
-        print_line(f"freed {freed:,} bytes")
+    print_report(f"freed {freed:,} bytes", as_json, freed_bytes=freed)
