@@ -6,12 +6,10 @@ from typing import Any
 
 import typer.main
 
-from journal.cli.app import ALIASES, app
+from journal.cli.app import app
 
 PAGE = pathlib.Path(__file__).parent / "reference" / "cli.md"
-COMMANDS: dict[str, Any] = {
-    name: command for name, command in typer.main.get_command(app).commands.items() if name not in ALIASES
-}
+COMMANDS: dict[str, Any] = typer.main.get_command(app).commands
 _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
 

@@ -23,7 +23,7 @@ from journal.cli.move import move
 from journal.cli.resolve import resolve
 from journal.cli.schedules import run_schedule, schedules
 from journal.cli.show import show
-from journal.cli.stats import stats, streams
+from journal.cli.stats import stats
 from journal.cli.status import status
 from journal.cli.ui import ui
 from journal.cli.vacuum import vacuum
@@ -131,10 +131,5 @@ _SUBCOMMANDS: dict[str, Callable[..., None]] = {
     "owners retire": postgres.retire_owner,
 }
 """The help of their parents lists these."""
-ALIASES: dict[str, Callable[..., None]] = {
-    "mark-restored": postgres.mark_restored,
-    "streams": streams,
-}
-"""The commands of version 0.2 that are now options of other commands."""
-for name, command in (_SUBCOMMANDS | ALIASES).items():
+for name, command in _SUBCOMMANDS.items():
     app.command(name, cls=_Command, hidden=True)(command)

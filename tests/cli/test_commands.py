@@ -58,7 +58,7 @@ def test_streams_lists_valid_rows_before_reporting_corruption(path: Path) -> Non
     with lmdb.open(str(path), lib_version=0) as environment, environment.begin(write=True) as txn:
         txn.put(EPOCHS + b"orders", b"corrupt")
 
-    found = run("streams", path)
+    found = run("stats", path, "--streams")
 
     assert found.exit_code == 2
     assert "payments" in found.stdout
@@ -86,7 +86,9 @@ def test_effects_truncates_long_keys_only_in_the_table(tmp_path: Path) -> None:
         j.run_effect(ordinary, lambda: 1)
 
     lines = [
-        line for command in ("effects", "streams") for line in run(command, tmp_path / "journal").stdout.splitlines()
+        line
+        for command in ("effects", "stats --streams")
+        for line in run(*command.split(), tmp_path / "journal").stdout.splitlines()
     ]
 
     assert max(map(len, lines)) < 256
@@ -191,7 +193,7 @@ def test_printed_stream_name_is_a_valid_argument(tmp_path: Path, name: str) -> N
     with journal.open(tmp_path / "journal") as j:
         j.append(name, 1, op_id="1")
         j.save_cursor(name, 0)
-    printed = run("streams", tmp_path / "journal").stdout.splitlines()[1].split()[0]
+    printed = run("stats", tmp_path / "journal", "--streams").stdout.splitlines()[1].split()[0]
 
     rejected = run("compact", tmp_path / "journal", printed, "--through", 1).stderr
     option = shlex.split(f"--past-{rejected.partition('--past-')[2]}")
@@ -216,7 +218,7 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
     commands = (
         ["log"],
         ["effects"],
-        ["streams"],
+        ["stats", "--streams"],
         ["show", key],
         ["show", f"{hostile}?"],
         ["log", "--json"],

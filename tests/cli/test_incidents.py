@@ -263,11 +263,6 @@ def test_status_names_the_worker_of_a_running_call(postgres_url: str) -> None:
     assert re.search(r"bank +1 at once +1 +0 +saturated", output)
 
 
-@pytest.mark.parametrize("old, new", [("streams", "stats --streams")])
-def test_merged_command_still_works_under_its_old_name(path: Path, old: str, new: str) -> None:
-    assert run_json(old, path) == run_json(*new.split(), path) != []
-
-
 @pytest.mark.parametrize("job_id", ["first", "last"])
 def test_commands_explain_that_a_job_has_expired(tmp_path: Path, job_id: str) -> None:
     collector = Collector(tmp_path, retention=0)

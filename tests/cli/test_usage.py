@@ -12,7 +12,7 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from journal.cli.app import ALIASES, app
+from journal.cli.app import app
 from tests.support.cli import run
 
 COMMANDS: dict[str, Any] = typer.main.get_command(app).commands  # type: ignore[attr-defined]  # it is a group
@@ -81,6 +81,6 @@ def test_every_command_has_help() -> None:
     assert listed.exit_code == 2
     shown = re.findall(r"^│ ([a-z-]+) ", listed.output.partition("Every day")[2], re.MULTILINE)
     assert (shown[0], len(shown) <= 30) == ("status", True)
-    for name in map(str, {*commands} - {*shown} - ALIASES.keys()):
+    for name in map(str, {*commands} - {*shown}):
         assert f"journal {name}" in " ".join(COMMANDS[name.split()[0]].help.split())
     assert all(help_.exit_code == 0 and "--json" in help_.stdout for help_ in helped.values())

@@ -180,8 +180,8 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
             j.enqueue(connection, "s", 1, op_id="1")
         assert j.drain() == 1
         assert j.prune_effects(settled_before=2**62)
-    for command in ("stats", "log", "owners", "verify", "vacuum", "mark-restored"):
-        assert run(command, url).exit_code == 0, command
+    for command in ("stats", "log", "owners", "verify", "vacuum", "restore --mark"):
+        assert run(*command.split(), url).exit_code == 0, command
     assert run("move", url, f"{url}?schema=other").exit_code == 0
 
 
@@ -193,7 +193,7 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
         "status",
         "jobs",
         "stats",
-        "streams",
+        "stats --streams",
         "log",
         "effects",
         "verify",
@@ -201,10 +201,10 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
         "migrate",
         "owners",
         "outbox",
-        "mark-restored",
+        "restore --mark",
     )
     commands: list[tuple[object, ...]] = [
-        *((name, url) for name in plain),
+        *((*name.split(), url) for name in plain),
         ("show", url, "charge"),
         ("backup", url, tmp_path / "backup"),
         ("restore", tmp_path / "backup", f"{url}?schema=restored"),

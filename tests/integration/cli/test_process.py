@@ -205,7 +205,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             (0, ["jobs", j.path]),
             (0, ["schedules", j.path]),
             (0, ["stats", j.path]),
-            (0, ["streams", j.path]),
+            (0, ["stats", j.path, "--streams"]),
             (0, ["log", j.path]),
             (1, ["effects", j.path, "--unfinished"]),
             (0, ["show", j.path, "charge"]),

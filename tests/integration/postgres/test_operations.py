@@ -150,10 +150,9 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
         assert len(sql(postgres_url, "TABLE effects")) == len(list(app.journal.effects())) == 3
 
 
-@pytest.mark.parametrize("command", ["restore --mark", "mark-restored"])
-def test_mark_restored_reaches_an_open_handle(postgres_url: str, command: str) -> None:
+def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
-        assert run(*command.split(), postgres_url).exit_code == 0
+        assert run("restore", "--mark", postgres_url).exit_code == 0
         with pytest.raises(journal.EffectUnresolvedError, match="restored"):
             j.effect("mail", run=lambda: "sent")
         assert run("confirm-restored", postgres_url, "--reason", "nothing was lost").exit_code == 0
