@@ -1,7 +1,7 @@
 """The structs that stores persist.
 
-New fields go last and have a default. A type is never changed and a tag is never reused. Times are nanoseconds since the
-epoch. The structs cannot be part of a reference cycle, so they are exempt from garbage collection.
+A change to a record needs a conversion in `journal._storage.conversion`. A tag is never reused. Times are nanoseconds since
+the epoch. The structs cannot be part of a reference cycle, so they are exempt from garbage collection.
 
 A record never contains its own position, because a server may assign it. `previous` is the position of the record that
 this one supersedes, 0 if there is none, or `PRECEDING`.
@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 import msgspec
 
-FORMAT_VERSION: Final = 4
+FORMAT_VERSION: Final = 5
 
 
 PRECEDING: Final = -1
@@ -379,7 +379,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         is_job_scoped: Whether the function was declared with `scope="job"`.
         first: The position of the call's first record; 0 in that record.
         age: Nanoseconds from the start of the execution that first made the call, until the call.
-        is_main: Whether the handler's own thread or task made the call. Format 3 did not record this.
+        is_main: Whether the handler's own thread or task made the call.
         cancelled_after: If the handler cancelled the call and went on, the execution's age at that moment; otherwise 0.
         is_skipped: Whether the job went on without the call, which had not happened. It then counts as new again.
         outcome: For a pinned call, the position of the outcome that the handler saw. For a direct call, the position of
@@ -416,7 +416,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     is_job_scoped: bool = False
     first: int = 0
     age: int = 0
-    is_main: bool | None = None
+    is_main: bool = False
     cancelled_after: int = 0
     is_skipped: bool = False
     outcome: int = 0

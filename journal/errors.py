@@ -731,16 +731,19 @@ class UnsupportedFormatError(_HandleError):
     number of its format, or a description of what the path contains instead.
     """
 
-    def __init__(self, path: str, found: int | str, supported: int | str) -> None:
+    def __init__(self, path: str, found: int | str, supported: int | str, *, advice: str = "") -> None:
         super().__init__(path, found, supported)
+        self._advice = advice
         self.found = found
         self.supported = supported
 
     def __str__(self) -> str:
         found = f"format {self.found}" if isinstance(self.found, int) else self.found
-        advice = "check the path and the version of effect-journal"
+        advice = self._advice or "check the path and the version of effect-journal"
         if isinstance(self.supported, int) and self.found in range(OLDEST_FORMAT_VERSION, self.supported):
             advice = "stop every process that uses it, and run `journal migrate`"
+        elif self.found in range(OLDEST_FORMAT_VERSION):
+            advice = "first migrate it with version 0.3 of effect-journal"
         return f"cannot open {self.path!r}: expected a journal of format {self.supported}, found {found}; {advice}"
 
 

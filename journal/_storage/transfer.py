@@ -23,8 +23,6 @@ MOVE_KEY: Final = META + b"move"
 LOCAL_KEYS: Final = (META + b"journal", MOVE_KEY)
 """LMDB's header and the `MoveRow`, which describe one location and are not copied."""
 TABLES: Final = sorted({*DATA_TABLES, *INDEX_TABLES} - {WORKERS})
-MIGRATED_TABLES: Final = sorted(table for table in DATA_TABLES if table < b"\x20")
-"""The tables whose rows a migration keeps. Format 3 used all higher bytes for indexes."""
 
 Progress = Callable[[str, int | None], AbstractContextManager[Callable[[int], None]]]
 """`progress(step name, last position or None)` returns a context manager that provides `report(position)`."""

@@ -23,8 +23,8 @@ def migrate(
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.
 
-    First stop every process that uses the journal. Earlier versions cannot open it afterwards. If the command fails or is
-    interrupted, run it again.
+    It upgrades only a journal of version 0.3. First finish or cancel all jobs, and stop every process that uses the
+    journal. Earlier versions cannot open it afterwards. If the command fails or is interrupted, run it again.
     """
     with common.handle_errors():
         if sql:

@@ -1,30 +1,29 @@
-"""`journal migrate`, on journals that version 0.2 wrote."""
+"""`journal migrate`, on journals that version 0.3 wrote."""
 
 import contextlib
+import json
 import shutil
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
-from journal import Accepted, CorruptRecordError, NotPerformed, UnsupportedFormatError
+from journal import Accepted, CorruptRecordError, UnsupportedFormatError
 from journal._runtime.handle import is_postgres_url
 from journal._runtime.locations import migrate, move
 from journal._storage.lmdb.format import HEADER_KEY, log_key, with_checksum
-from journal._store import CURSORS
-from journal.testing import ManualClock, fast_forward
+from journal._store import CURSORS, encode
+from journal.testing import ManualClock
 from tests.support.cli import run, run_json
 from tests.support.golden import DATA, REDUCER, REQUEST, TUPLE_KEY
 from tests.support.lmdb_files import read_rows, write_rows
-from tests.support.old_jobs import DIRECTORY, HOUR, STATUSES, Shop
+from tests.support.old_jobs import DAY, FINISHED, ORDERS, UNFINISHED, Shop, summary
 from tests.support.postgres import sql
 from tests.support.stubs import unused
 
-HOPELESS = {"conflicting", "invalid"}
-"""The jobs that only a cancellation can finish."""
+SUMMARY = json.loads((FINISHED / "summary.json").read_text())
 
 
 @pytest.fixture
@@ -32,68 +31,73 @@ def old(new_old_journal: Callable[[], str]) -> str:
     return new_old_journal()
 
 
-def stored(location: str) -> tuple[Any, Any]:
-    """Return the log and the data rows as they are stored."""
-    if is_postgres_url(location):
-        data = sql(location, "SELECT * FROM map WHERE key < %s ORDER BY key", b"\x20")
-        return sql(location, "SELECT * FROM log ORDER BY position"), data
-    rows = read_rows(Path(location))
-    del rows[HEADER_KEY]
-    return [row for row in rows.items() if row[0] >= log_key(0)], [row for row in rows.items() if row[0] < b"\x20"]
+def stored(location: str) -> Any:
+    """Return everything that is stored, including the routines of a schema."""
+    if not is_postgres_url(location):
+        return Path(location, "data.mdb").read_bytes()
+    routines = "SELECT oid, prosrc FROM pg_proc WHERE pronamespace = current_schema()::regnamespace"
+    return [sorted(sql(location, query)) for query in ("TABLE header", "TABLE log", "TABLE map", routines)]
 
 
-def test_every_job_finishes_and_no_effect_repeats(old: str, tmp_path: Path) -> None:
-    assert run("migrate", old).stdout.endswith(" was migrated from format 3 to format 4\n")
+def test_results_are_kept_and_nothing_runs_again(old: str) -> None:
+    assert run("migrate", old).stdout.endswith(" was migrated from format 4 to format 5\n")
+    assert run_json("migrate", old) == [{"before": 5, "after": 5}]
+    assert list(journal.verify(old)) == []
+    assert summary(old) == SUMMARY
     clock = ManualClock()
-    clock.advance(HOUR + 10)
-    shop = Shop(old, Path(shutil.copy(DIRECTORY / "deliveries.txt", tmp_path)), clock)
+    clock.advance(32 * DAY)
+    shop = Shop(old, clock)
 
     with contextlib.closing(shop.app) as app:
-        assert {job.id: job.status for job in app.jobs()} == {name: status for name, (status, _) in STATUSES.items()}
-        for key, outcome in (
-            (("call", "uncertain/call"), Accepted("uncertain/call", "resolve")),
-            (("mail", "declined/second"), NotPerformed("declined")),
-        ):
-            app.journal.resolve(key, outcome, expected_position=app.journal.history(key)[-1].position, reason="checked")
-        for name in ("uncertain", "declined", "exhausted"):
-            shop.job(name).retry()
-        for name in HOPELESS:
-            shop.job(name).cancel()
-        assert shop.job("expecting").deliver("approval", "late")
-        assert not shop.job("approved").deliver("approval", "no")
-        assert not shop.job("expired").deliver("approval", "too late")
-        fast_forward(app, clock)
+        assert app.journal.restored() is None
+        shop.submit(*ORDERS, "child")
+        assert [shop.send("direct"), shop.send("completed")] == ["sent direct", "sent completed"]
+        app.recover()
+        assert shop.calls == []
+        assert {job.id for job in app.jobs(status="cancelled")} == {"cancelled", "uncertain"}
+        assert [shop.order.job(name).result(0) for name in ("approved", "parent")] == [
+            [8, "sent approved", "yes"],
+            [6, "sent parent", [5, "sent child"]],
+        ]
 
-        cancelled = {"cancelled", *HOPELESS}
-        assert {job.id for job in app.jobs(status="cancelled")} == cancelled
-        assert {job.id for job in app.jobs(status="completed")} == STATUSES.keys() - cancelled
-        results = [shop.job(name).result(0) for name in ("completed", "expecting", "approved", "expired")]
-        assert results == [len("completed"), "late", "yes", "no answer"]
+        shop.submit("new")
+        app.recover()
+        assert shop.calls == ["order new", "quote new", "new"]
         assert list(app.journal.verify()) == []
 
-    expected = [f"{name}/first" for name in STATUSES.keys() - {"invalid", "gathering"}]
-    expected += [f"{name}/second" for name in STATUSES.keys() - {"gathering", *cancelled}]
-    expected += ["gathering/0", "gathering/1", "gathering/2", "gathering/last", "changed/label", "uncertain/call"]
-    received = shop.received()
-    assert sorted(received) == sorted(expected)
-    assert received.index("first-in-line/second") < received.index("second-in-line/first")
-    assert shop.quotes == ["new"]
+
+def test_journal_with_unfinished_jobs_is_refused_unchanged(new_old_journal: Callable[..., str]) -> None:
+    """One job is waiting, one is parked, one has no record, and one is in the outbox."""
+    old = new_old_journal(UNFINISHED)
+    before = stored(old)
+
+    with pytest.raises(
+        UnsupportedFormatError, match=r"unfinished jobs \(4, such as .* with version 0.3, .* run a worker"
+    ):
+        migrate(old)
+
+    assert stored(old) == before
 
 
-def test_log_and_data_rows_are_kept_and_other_rows_are_dropped(old: str) -> None:
-    log, data = stored(old)
-    for key in (b"\x1eunknown", b"\x28outdated", b"\xfeunknown"):
-        if is_postgres_url(old):
-            sql(old, "INSERT INTO map VALUES (1, %s)", key)
-        else:
-            write_rows(Path(old), {key: with_checksum(key, bytes(8))})
+def test_backup_with_unfinished_jobs_is_not_restored(tmp_path: Path) -> None:
+    with pytest.raises(UnsupportedFormatError, match=r"unfinished jobs .* first restore it with version 0\.3"):
+        journal.restore(UNFINISHED, tmp_path / "target")
 
-    assert [*run_json("migrate", old), *run_json("migrate", old)] == [{"before": n, "after": 4} for n in (3, 4)]
+    assert list(tmp_path.iterdir()) == []
 
-    assert stored(old) == (log, data)
-    with journal.open(old) as j:
-        assert list(j.verify()) == []
-        assert (j.cursor("report"), j.restored(), j.stats().format_version) == (1, None, 4)
+
+def test_older_format_is_refused_unchanged(old: str) -> None:
+    if is_postgres_url(old):
+        sql(old, "ALTER TABLE header DROP format_version; UPDATE header SET (schema_version, oldest_client) = (1, 1)")
+    else:
+        write_rows(Path(old), {HEADER_KEY: with_checksum(HEADER_KEY, encode((3, "0" * 32, 0)))})
+    before = stored(old)
+
+    for call in (migrate, journal.open, journal.verify):
+        with pytest.raises(UnsupportedFormatError, match=r"found format 3; first migrate it with version 0\.3"):
+            call(old)
+
+    assert stored(old) == before
 
 
 def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: Path) -> None:
@@ -108,33 +112,37 @@ def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: 
         calls.append(lambda: journal.restore(old, tmp_path / "target"))
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match=r"found format 3; .* run `journal migrate`"):
+        with pytest.raises(UnsupportedFormatError, match=r"found format 4; .* run `journal migrate`"):
             call()
 
     assert stored(old) == before
     assert not (tmp_path / "target").exists()
 
 
-@pytest.mark.parametrize("damage", ["changed", "missing"])
+@pytest.mark.parametrize("damage", ["checksum", "digest", "missing"])
 def test_corrupt_log_is_left_for_the_old_release(old: str, damage: str) -> None:
+    position = next(int(line.split()[0]) for line in SUMMARY if line.endswith(" durability/event"))
     if is_postgres_url(old):
-        change = "DELETE FROM log" if damage == "missing" else "UPDATE log SET checksum = 0"
-        sql(old, f"{change} WHERE position = 9")
+        changes = {
+            "checksum": "UPDATE log SET checksum = 0",
+            "digest": "UPDATE log SET digest = ''",
+            "missing": "DELETE FROM log",
+        }
+        sql(old, f"{changes[damage]} WHERE position = {position}")
     else:
-        write_rows(Path(old), {log_key(9): None if damage == "missing" else b"garbage"})
+        key = log_key(position)
+        altered = with_checksum(key, read_rows(Path(old))[key][:-4].replace(b"yes", b"no!"))
+        write_rows(Path(old), {key: {"checksum": b"garbage", "digest": altered, "missing": None}[damage]})
+    before = stored(old)
 
     with pytest.raises(CorruptRecordError) as caught:
         migrate(old)
 
-    assert caught.value.position == 9
-    if is_postgres_url(old):
-        assert sql(old, "SELECT oldest_client FROM header") == [(1,)]
-    with pytest.raises(UnsupportedFormatError, match="found format 3"):
-        journal.open(old)
+    assert (caught.value.position, stored(old)) == (position, before)
 
 
 def test_corrupt_data_row_is_not_dropped(tmp_path: Path) -> None:
-    shutil.copy(DIRECTORY / "data.mdb", tmp_path)
+    shutil.copy(FINISHED / "data.mdb", tmp_path)
     write_rows(tmp_path, {CURSORS + b"report": b"garbage"})
 
     with pytest.raises(CorruptRecordError, match="'cursors' has a wrong checksum"):
@@ -145,7 +153,7 @@ def test_corrupt_data_row_is_not_dropped(tmp_path: Path) -> None:
 def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, method: str) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     source.mkdir()
-    original = Path(shutil.copy(DATA / "format-3" / "data.mdb", source)).read_bytes()
+    original = Path(shutil.copy(DATA / "format-4" / "data.mdb", source)).read_bytes()
     if method == "migrate":
         migrate(source.rename(target))
     else:
@@ -165,20 +173,3 @@ def test_directory_without_a_journal_is_not_created(tmp_path: Path) -> None:
     assert "no journal found" in run("migrate", tmp_path / "missing").output
     assert "--sql needs a postgresql:// URL" in run("migrate", tmp_path, "--sql").output
     assert list(tmp_path.iterdir()) == []
-
-
-def test_value_that_the_old_version_took_is_not_rejected_by_new_code(
-    old: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    migrate(old)
-    clock = ManualClock()
-    clock.advance(3 * HOUR)
-    shop = Shop(old, Path(shutil.copy(DIRECTORY / "deliveries.txt", tmp_path)), clock)
-    monkeypatch.setattr(shop.app, "wait_for", partial(shop.app.wait_for, returns=int))
-
-    with contextlib.closing(shop.app) as app:
-        for name in STATUSES.keys() - {"approved", "erased"}:
-            shop.job(name).cancel()
-        app.recover()
-
-        assert shop.statuses()["approved"] == ("parked", "code-changed")

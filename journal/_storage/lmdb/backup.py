@@ -99,7 +99,7 @@ def _migrate(source: str, path: str) -> None:
         files.check_free_space(directory, directory, old.sizes()[2])
         files.create_file(new_path)
         with open_private(new_path, extra_bytes=GROWTH_MAX * os.path.getsize(path)) as new:
-            migrate_rows(old, new)
+            migrate_rows(source, old, new)
     _platform.rename(new_path, path)
 
 

@@ -1,4 +1,4 @@
-"""Keys, framing and checksums of format 4, which `docs/internals/format.md` describes.
+"""Keys, framing and checksums of format 5, which `docs/internals/format.md` describes.
 
 Every value ends with the little-endian CRC-32 of its key and content. The CRC of a whole valid row is therefore the
 constant `VALID`, and checking a row needs no slicing. Loops on the hot paths inline the small functions below.
@@ -134,7 +134,7 @@ def decode_header(directory: str, value: bytes | None, oldest: int = FORMAT_VERS
     found: int | str = "a corrupt header"
     if value is None:
         found = "an LMDB database without a journal header"
-    elif is_valid(HEADER_KEY, value) or is_valid(HEADER_KEY, value[:-4] + value[:-5:-1]):  # big-endian before format 3
+    elif is_valid(HEADER_KEY, value):
         try:
             match msgspec.msgpack.decode(value[:-4]):
                 case [int(version), *_] if not oldest <= version <= FORMAT_VERSION:
@@ -143,6 +143,4 @@ def decode_header(directory: str, value: bytes | None, oldest: int = FORMAT_VERS
                     return msgspec.msgpack.decode(value[:-4], type=Header)
         except DECODE_ERRORS:
             pass
-    if found in (1, 2):
-        found = f"format {found}, which was never released and cannot be migrated"
     raise UnsupportedFormatError(directory, found, FORMAT_VERSION)

@@ -38,6 +38,6 @@ class _MigratingStore(LmdbStore):
     def migrate(self, progress: Progress) -> int:
         found = decode_header(self.location, self._header, self.oldest_format).format_version
         if found < FORMAT_VERSION:
-            with progress("rebuilding the indexes", self.head()) as on_progress:
-                self._replace(partial(vacuum.migrate_rows, on_progress=on_progress))
+            with progress("converting the log", self.head()) as on_progress:
+                self._replace(partial(vacuum.migrate_rows, self.location, on_progress=on_progress))
         return found

@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from journal import _platform, _store
 from journal._limits import OLDEST_FORMAT_VERSION
 from journal._records import FORMAT_VERSION, Header, OperationRecord, ResetRecord, RestoredRow
+from journal._storage import conversion
 from journal._storage.lmdb import files, format as lmdb_format, locks, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.transfer import MIGRATED_TABLES
+from journal._storage.verify import LogItem
 from journal.errors import CorruptRecordError
 
 GROWTH_MAX: Final = 4
@@ -87,29 +88,54 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                     _store.pack_u64(head) + _store.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
-    _copy_log(old, new, lambda _: None)
+    new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
+    for page in verify.log_pages(old.run):
+        new.run(_replay, page, write=True)
 
 
-def migrate_rows(old: Environment, new: Environment, on_progress: Callable[[int], None] = lambda _: None) -> None:
-    """Copy the data rows and the log of an earlier format, and derive the index rows of the current one."""
-    header = lmdb_format.decode_header(old.directory, old.run(Snapshot.header), OLDEST_FORMAT_VERSION)
-    for table in sorted([*MIGRATED_TABLES, lmdb_format.OWNERS]):
+def migrate_rows(
+    location: str, old: Environment, new: Environment, on_progress: Callable[[int], None] = lambda _: None
+) -> None:
+    """Copy the data rows of the previous format, convert its log, and derive the index rows."""
+    header = lmdb_format.decode_header(location, old.run(Snapshot.header), OLDEST_FORMAT_VERSION)
+    checked = []
+    for table in sorted([*_store.DATA_TABLES, lmdb_format.OWNERS]):
         for rows in verify.row_pages(old.run, table, _store.prefix_end(table)):
             if not all(value for _, value in rows):
                 problem = f"a row of table {lmdb_format.TABLES[table]!r} has a wrong checksum"
                 raise CorruptRecordError(None, f"{problem}; call rebuild() with the release that wrote the journal")
             new.run(append_rows, rows, write=True)
+            if table in conversion.CHECKED_TABLES:
+                checked += [_store.Row(key, 0, value=value[lmdb_format.CONTENT]) for key, value in rows]
+    conversion.check_finished(location, checked, _old_pages(old))
     header = Header(FORMAT_VERSION, header.journal_id, header.created_at)
     new.run(put_row, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
-    _copy_log(old, new, on_progress)
-
-
-def _copy_log(old: Environment, new: Environment, on_progress: Callable[[int], None]) -> None:
-    """Copy the log, and derive the index rows."""
     new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
+    for page in conversion.rechain(header.journal_id, _old_pages(old)):
+        values = {
+            position: lmdb_format.with_checksum(lmdb_format.log_key(position), body + link)
+            for position, _, body, link in page
+        }
+        new.run(_replay, values, write=True)
+        on_progress(max(values))
+
+
+def _old_pages(old: Environment) -> Iterator[list[LogItem]]:
     for page in verify.log_pages(old.run):
-        new.run(_replay, page, write=True)
-        on_progress(max(page))
+        yield [_old_item(position, value) for position, value in page.items()]
+
+
+def _old_item(position: int, value: bytes | str) -> LogItem:
+    if isinstance(value, str):
+        raise CorruptRecordError(position, value)
+    body = value[lmdb_format.BODY]
+    if value[0] == lmdb_format.OPERATION_MARK:
+        (record,) = lmdb_format.decode_records([value])
+    else:
+        record = conversion.read_record(position, body)
+    if isinstance(record, str):
+        raise CorruptRecordError(position, record)
+    return position, record, body, value[lmdb_format.LINK]
 
 
 def put_row(snapshot: Snapshot, key: bytes, content: bytes) -> None:

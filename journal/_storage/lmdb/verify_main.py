@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from journal._limits import MAP_BYTES_MIN, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
+from journal._limits import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal._records import FORMAT_VERSION
 from journal._storage.lmdb import files, locks, pages, verify
 from journal._storage.lmdb.environment import SharedEnvironment
@@ -34,7 +34,7 @@ def main(directory: str) -> None:
     except JournalBusyError as error:
         _print(msgspec.json.encode({"pid": error.pid, "reason": error.reason, "advice": error.advice}))
     except (JournalError, OSError) as error:
-        if isinstance(error, UnsupportedFormatError) and error.found in range(OLDEST_FORMAT_VERSION, FORMAT_VERSION):
+        if isinstance(error, UnsupportedFormatError) and error.found in range(FORMAT_VERSION):
             _print(msgspec.json.encode({"found": error.found, "supported": error.supported}))
         else:
             _report([Finding("file", None, str(error))])

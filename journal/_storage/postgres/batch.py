@@ -1,4 +1,4 @@
-"""Builds the SQL type `batch` from writes, and decodes its result. `sql/2_writes.sql` describes the fields."""
+"""Builds the SQL type `batch` from writes, and decodes its result. `sql/writes.sql` describes the fields."""
 
 from __future__ import annotations
 

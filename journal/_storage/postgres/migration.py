@@ -1,35 +1,54 @@
-"""Migrates a schema to the current format.
+"""Migrates a schema from the previous format.
 
-1. Read the whole log, because a corrupt record would stop the migration when the old release can no longer be used.
-2. Replace the routines in one transaction. From then on, the old release cannot open the journal or write to it.
-3. Delete the index rows and derive new ones from the log, a page at a time. Another run repeats this step from its start.
-4. Set the header's format. Until then, this release does not open the journal either.
-
-The log is read with plain SQL, which works in every schema version.
+One transaction locks out all writers, replaces the routines, converts the log and derives the index rows. If it fails or
+is killed, the schema is unchanged. The tables are accessed with plain SQL, which works in both formats.
 """
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Callable, Iterator
+import contextlib
+from collections.abc import Iterator
 from typing import Any, Final
+from zlib import crc32
+
+import msgspec
 
 from journal import _store
-from journal._records import FORMAT_VERSION, OperationRecord, PrunedRecord, ResetRecord
-from journal._storage import transfer
+from journal._limits import OLDEST_FORMAT_VERSION
+from journal._records import OperationRecord, ResetRecord
+from journal._storage import conversion, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import to_jsonb
-from journal._storage.postgres.client import MAINTENANCE_SECONDS, Client, StatementError
+from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection, StatementError
 from journal._storage.postgres.format import from_hex, load_row, to_hex, to_literal
 from journal._storage.postgres.url import parse_url
-from journal._storage.verify import PAGE_ROWS
+from journal._storage.verify import PAGE_ROWS, LogItem
 from journal.errors import CorruptRecordError, JournalBusyError
 
+# The new routines must belong to the owner of the tables, even if a superuser runs the migration. Locking the header
+# waits for transactions that have enqueued, and blocks new ones.
+_LOCK: Final = """
+SET LOCAL idle_in_transaction_session_timeout = 0;
+SELECT set_config('role', pg_get_userbyid(relowner), true) FROM pg_class WHERE oid = ':schema.header'::regclass;
+LOCK :schema.header;
+LOCK :schema.writer_lock, :schema.heartbeats, :schema.log, :schema.map IN EXCLUSIVE MODE;
+"""
 _LOG_PAGE: Final = """
-    SELECT position, sequence, checksum, body FROM (
+    SELECT position, sequence, checksum, digest, body FROM (
         SELECT *, sum(length(body)) OVER (ORDER BY position) - length(body) AS bytes_before
-        FROM (SELECT * FROM :schema.log WHERE {condition} ORDER BY position LIMIT {count}) AS page
+        FROM (SELECT * FROM :schema.log WHERE position > {after} ORDER BY position LIMIT {count}) AS page
     ) AS sized WHERE bytes_before < {size} ORDER BY position
+"""
+_UPDATE_LOG: Final = """
+    UPDATE :schema.log SET (body, checksum, digest) = (new.body, new.checksum, new.digest)
+    FROM jsonb_populate_recordset(CAST(NULL AS :schema.log), $1) AS new WHERE log.position = new.position
+"""
+_DELETE_ROWS: Final = """
+    DELETE FROM :schema.map WHERE key = ANY (ARRAY(SELECT jsonb_array_elements_text($1)::bytea))
+"""
+_PUT_ROWS: Final = """
+    INSERT INTO :schema.map SELECT * FROM jsonb_populate_recordset(CAST(NULL AS :schema.map), $1)
+    ON CONFLICT (key) DO UPDATE SET position = excluded.position, value = excluded.value
 """
 
 
@@ -42,113 +61,110 @@ def migrate(url: str, progress: transfer.Progress) -> int:
             schema.create_schema(client)
             return 0
         found = schema.format_of(header)
-        if found < FORMAT_VERSION:
-            _Migration(client, progress).run(header["schema_version"])
-        return found
+        if found != OLDEST_FORMAT_VERSION:
+            schema.check_format(client, header)
+            return found
+        transfer.check_usable(client.address.location, schema.read_move(client))
+        stopped = _stopped_owners(client)
+        with contextlib.closing(client.connect()) as connection:
+            _Migration(client, connection).run(stopped, progress)
+    except StatementError as error:
+        raise schema.migration_error(client, error) from None
     finally:
         client.disconnect()
+    return found
+
+
+def _stopped_owners(client: Client) -> set[int]:
+    """Return the owners that have not closed the journal, but have died. Raise if one is alive.
+
+    A silent owner is allowed. It stays silent, and can no longer write.
+    """
+    known = owners.read_owners(client, "status <> 'ended'")
+    for owner in known:
+        if owner.status == "alive":
+            reason = f"owner {owner.owner:016x} (process {owner.pid} on {owner.host}) has it open"
+            advice = "stop that process, then retry; one that was killed counts as alive for 20 more seconds"
+            raise JournalBusyError(client.address.location, None, reason, advice)
+    return {owner.owner for owner in known if owner.status == "ended"}
 
 
 class _Migration:
-    def __init__(self, client: Client, progress: transfer.Progress) -> None:
-        self._client = client
-        self._location = client.address.location
-        self._progress = progress
-        self._token: str | None = None
+    def __init__(self, client: Client, connection: Connection) -> None:
+        self._address = client.address
+        self._connection = connection
 
-    def run(self, schema_version: int) -> None:
-        transfer.check_usable(self._location, schema.read_move(self._client))
-        if schema_version < schema.SCHEMA_VERSION:
-            stopped = self._stopped_owners()
-            with self._progress("checking the log", self._head()) as on_progress:
-                self._check_log(on_progress)
-            schema.upgrade_schema(self._client, stopped)
-        self._step("start")
-        with self._progress("deleting the old indexes", None):
-            self._clear_rows()
-        with self._progress("rebuilding the indexes", self._head()) as on_progress:
-            for page in self._log_pages():
+    def run(self, stopped_owners: set[int], progress: transfer.Progress) -> None:
+        location = self._address.location
+        self._run_script(schema.PREAMBLE + LOCAL_SETTINGS + _LOCK)
+        (header,) = self._select("SELECT *, (SELECT max(position) FROM :schema.log) AS head FROM :schema.header")
+        if header["format_version"] != OLDEST_FORMAT_VERSION:  # Another migration was first.
+            return
+        alive = self._select("SELECT owner FROM :schema.liveness WHERE status = 'alive'")
+        if {row["owner"] for row in alive} - stopped_owners:
+            raise JournalBusyError(location, None, "another process has opened it", "stop that process, then retry")
+        with progress("checking the jobs", None):
+            conversion.check_finished(location, self._checked_rows(), self._old_pages())
+        self._run_script(schema.upgrade_sql())
+        self._run_script(f"DELETE FROM :schema.map WHERE key >= {to_literal(min(_store.INDEX_TABLES))}")
+        with progress("converting the log", header["head"]) as on_progress:
+            for page in conversion.rechain(header["journal_id"], self._old_pages()):
+                self._update_log(page)
                 self._index(page)
-                on_progress(page[-1].position)
-        self._step("finish")
+                on_progress(page[-1][0])
+        self._run_script("SELECT :schema.barrier(); COMMIT")
 
-    def _stopped_owners(self) -> list[int]:
-        """Return the owners that have not closed the journal, but have died. Raise if one is alive.
+    def _checked_rows(self) -> list[_store.Row]:
+        tables = ", ".join(map(to_literal, conversion.CHECKED_TABLES))
+        rows = self._select(f"SELECT * FROM :schema.map WHERE substr(key, 1, 1) IN ({tables})")
+        return [_store.Row(from_hex(row["key"]), row["position"], value=from_hex(row["value"] or "")) for row in rows]
 
-        A silent owner is allowed. It stays silent, and can no longer write.
-        """
-        known = owners.read_owners(self._client, "status <> 'ended'")
-        for owner in known:
-            if owner.status == "alive":
-                reason = f"owner {owner.owner:016x} (process {owner.pid} on {owner.host}) has it open"
-                advice = "stop that process, then retry; one that was killed counts as alive for 20 more seconds"
-                raise JournalBusyError(self._location, None, reason, advice)
-        return [owner.owner for owner in known if owner.status == "ended"]
-
-    def _head(self) -> int:
-        (row,) = self._client.select("SELECT coalesce(max(position), 0) AS head FROM :schema.log")
-        return int(row["head"])
-
-    def _check_log(self, on_progress: Callable[[int], None]) -> None:
-        last = 0
-        for page in self._log_pages():
-            for row in page:
-                first = row.record.first if isinstance(row.record, PrunedRecord) else row.position
-                if first > last + 1:
-                    raise CorruptRecordError(last + 1, _store.MISSING)
-                last = row.position
-            on_progress(last)
-
-    def _log_pages(self, condition: str = "true") -> Iterator[list[_store.Row]]:
-        """Yield the records that match a condition. Raise `CorruptRecordError` at a corrupt one."""
+    def _old_pages(self) -> Iterator[list[LogItem]]:
         after = 0
-        while True:
-            sql = _LOG_PAGE.format(
-                condition=f"position > {after} AND {condition}", count=PAGE_ROWS, size=_store.PAGE_BYTES_MAX
-            )
-            page = [
-                load_row((b"", row["position"], None, row["sequence"], row["checksum"], from_hex(row["body"])))
-                for row in self._client.select(sql, is_long=True)
-            ]
-            if not page:
-                return
-            yield list(_store.checked(page))
-            after = page[-1].position
+        while rows := self._select(_LOG_PAGE.format(after=after, count=PAGE_ROWS, size=_store.PAGE_BYTES_MAX)):
+            yield list(map(_old_item, rows))
+            after = rows[-1]["position"]
 
-    def _clear_rows(self) -> None:
-        low = b""
-        while True:
-            sql = f"SELECT key FROM :schema.map WHERE key > {to_literal(low)} ORDER BY key LIMIT {PAGE_ROWS}"
-            last = self._client.select(f"SELECT key FROM ({sql}) AS page ORDER BY key DESC LIMIT 1", is_long=True)
-            if not last:
-                return
-            high = from_hex(last[0]["key"])
-            kept_tables = list(map(to_hex, transfer.MIGRATED_TABLES))
-            self._step("clear_rows", low=to_hex(low), high=to_hex(high), kept_tables=kept_tables)
-            low = high
+    def _update_log(self, page: list[LogItem]) -> None:
+        rows = [
+            {"position": position, "body": to_hex(body), "checksum": crc32(body), "digest": to_hex(link)}
+            for position, _, body, link in page
+        ]
+        self._write(_UPDATE_LOG, rows)
 
-    def _index(self, page: list[_store.Row]) -> None:
+    def _index(self, page: list[LogItem]) -> None:
         """Put the index rows of a page of the log, and delete those of the records that it supersedes."""
-        keys = {row.position: _store.index_keys(row.record) for row in page}
-        earlier = {_store.superseded(row.position, row.record) for row in page} - {0, *keys}
-        if earlier:
-            for rows in self._log_pages(f"position IN ({', '.join(map(str, earlier))})"):
-                keys.update({row.position: _store.index_keys(row.record) for row in rows})
+        keys = {position: _store.index_keys(record) for position, record, _, _ in page}
+        earlier = {_store.superseded(position, record) for position, record, _, _ in page} - {0, *keys}
+        for row in self._select(f"SELECT * FROM :schema.log WHERE position = ANY (ARRAY{list(earlier)}::bigint[])"):
+            converted = load_row((b"", row["position"], None, None, row["checksum"], from_hex(row["body"])))
+            keys[converted.position] = _store.index_keys(converted.record)
         changes: dict[bytes, dict[str, Any] | None] = {}
-        for row in page:
-            changes.update(dict.fromkeys(keys.get(_store.superseded(row.position, row.record), ())))
-            changes.update({key: {"position": row.position} for key in keys[row.position]})
-            if isinstance(row.record, OperationRecord | ResetRecord):
-                value = to_hex(_store.pack_u64(getattr(row.record, "sequence", 0)))
-                changes[_store.STREAMS + row.record.stream.encode()] = {"position": row.position, "value": value}
-        deletes = [to_hex(key) for key, change in changes.items() if change is None]
-        puts = [{"key": to_hex(key), **change} for key, change in changes.items() if change is not None]
-        self._step("change_rows", deletes=deletes, puts=puts)
+        for position, record, _, _ in page:
+            changes.update(dict.fromkeys(keys.get(_store.superseded(position, record), ())))
+            changes.update({key: {"position": position} for key in keys[position]})
+            if isinstance(record, OperationRecord | ResetRecord):
+                value = to_hex(_store.pack_u64(getattr(record, "sequence", 0)))
+                changes[_store.STREAMS + record.stream.encode()] = {"position": position, "value": value}
+        self._write(_DELETE_ROWS, [to_hex(key) for key, change in changes.items() if change is None])
+        self._write(_PUT_ROWS, [{"key": to_hex(key), **change} for key, change in changes.items() if change])
 
-    def _step(self, name: str, **fields: Any) -> None:
-        previous, self._token = self._token, secrets.token_hex(16)
-        step = {"name": name, "previous_token": previous, "token": self._token, "format_version": FORMAT_VERSION}
-        try:
-            self._client.execute("CALL :schema.migrate_v2($1)", [to_jsonb(step | fields)], MAINTENANCE_SECONDS)
-        except StatementError as error:
-            raise schema.migration_error(self._client, error) from None
+    def _run_script(self, script: str) -> bytes:
+        return self._connection.execute(self._address.qualify(script), None)
+
+    def _select(self, sql: str) -> list[Any]:
+        return msgspec.json.decode(self._run_script(f"SELECT json_agg(q) FROM ({sql}) AS q") or b"[]", type=list)
+
+    def _write(self, sql: str, values: list[Any]) -> None:
+        self._connection.execute(self._address.qualify(sql), [to_jsonb(values)])
+
+
+def _old_item(row: dict[str, Any]) -> LogItem:
+    position = row["position"]
+    body = from_hex(row["body"])
+    if crc32(body) != row["checksum"]:
+        raise CorruptRecordError(position, "its checksum is wrong")
+    record = conversion.read_record(position, body)
+    if isinstance(record, OperationRecord):
+        record = msgspec.structs.replace(record, sequence=row["sequence"] or 0)
+    return position, record, body, from_hex(row["digest"])

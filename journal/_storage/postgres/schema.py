@@ -1,7 +1,7 @@
 """Checking the server, and creating and upgrading a journal's schema.
 
-The name of each file in `sql` starts with the schema version that added it, and a released file never changes. The files of
-the current version define all routines and views, so an earlier version keeps only the file that creates its tables.
+`sql/tables.sql` creates the tables, and `sql/upgrade.sql` changes those of the previous format. Either is followed by the
+other files, which define all routines and views.
 """
 
 from __future__ import annotations
@@ -13,13 +13,11 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._limits import OLDEST_FORMAT_VERSION
 from journal._records import FORMAT_VERSION, Header, MoveRow
 from journal._storage.postgres.client import (
     LOCK_TIMEOUT,
     MAINTENANCE_SECONDS,
     NO_PRIVILEGE,
-    TAKEN_OVER,
     Client,
     StatementError,
 )
@@ -28,19 +26,8 @@ from journal._storage.postgres.url import Address
 from journal._storage.transfer import MOVE_KEY
 from journal.errors import JournalBusyError, JournalUnavailableError, UnsupportedFormatError
 
-SCHEMA_VERSION: Final = 2
-_CURRENT_FILES: Final = (
-    "2_tables",
-    "2_views",
-    "2_reads",
-    "2_writes",
-    "2_owners",
-    "2_outbox",
-    "2_move",
-    "2_migrate",
-    "2_access",
-)
-"""The changes to the tables of version 1, and all current routines and views."""
+SCHEMA_VERSION: Final = 3
+_ROUTINE_FILES: Final = ("views", "reads", "writes", "owners", "outbox", "move", "access")
 
 _INSPECT: Final = """
     SELECT current_setting('server_version_num')::integer / 10000 AS version, pg_is_in_recovery() AS is_standby,
@@ -65,7 +52,7 @@ _UNTRUSTED: Final = """
 """
 # DDL that waits for a lock blocks the commits behind it. CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege on
 # the database even if the schema exists.
-_PREAMBLE: Final = """BEGIN ISOLATION LEVEL READ COMMITTED;
+PREAMBLE: Final = """BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL search_path = pg_catalog, pg_temp;
 SET LOCAL statement_timeout = 0;
 SET LOCAL lock_timeout = '2s';
@@ -76,17 +63,6 @@ SET LOCAL search_path = :schema, pg_temp;
 """
 _RESET_PATH: Final = "SET LOCAL search_path = pg_catalog, pg_temp;\n"
 _CREATION_COMMENT: Final = "-- Creates a new journal. To upgrade an existing one, run `journal migrate` without --sql."
-# The new routines must belong to the owner of the tables, even if a superuser runs the migration.
-_EXCLUDE_OWNERS: Final = """
-SELECT set_config('role', pg_get_userbyid(relowner), true) FROM pg_class WHERE oid = ':schema.header'::regclass;
-LOCK :schema.writer_lock, :schema.heartbeats IN EXCLUSIVE MODE;
-DO $$ BEGIN
-    IF EXISTS (SELECT FROM :schema.liveness WHERE status = 'alive' AND owner <> ALL (ARRAY[{stopped}]::bigint[])) THEN
-        RAISE 'another process has opened it' USING ERRCODE = 'JR011';
-    END IF;
-END $$;
-"""
-_KEEP_FORMAT: Final = f"UPDATE :schema.header SET format_version = {OLDEST_FORMAT_VERSION};"
 _DDL_SECONDS: Final = 30
 """How long a script is retried while other transactions hold its locks."""
 
@@ -104,8 +80,8 @@ def open_schema(client: Client, *, readonly: bool, create: bool) -> str:
 
 
 def format_of(header: Any) -> int:
-    """Return the format of a journal from its header row, which has no such column in schema version 1."""
-    return int(header.get("format_version", OLDEST_FORMAT_VERSION))
+    """Return the format of a journal from its header row, which had no such column in format 3."""
+    return int(header.get("format_version", 3))
 
 
 def check_format(client: Client, header: Any) -> None:
@@ -116,23 +92,23 @@ def check_format(client: Client, header: Any) -> None:
 
 def create_schema(client: Client) -> None:
     """Create a journal in one transaction, unless another process does so first."""
-    _run_script(client, creation_sql(client.address))
+    script = creation_sql(client.address)
+    try:
+        client.retry(lambda _: client.execute(script, None, MAINTENANCE_SECONDS), _DDL_SECONDS)
+    except StatementError as error:
+        if read_header(client) is None:  # Otherwise another process was first.
+            raise migration_error(client, error) from None
 
 
 def creation_sql(address: Address) -> str:
     """Return the script that creates a journal, without connecting."""
-    start = [_CREATION_COMMENT, _PREAMBLE, _CREATE, _read_file("1_tables"), _RESET_PATH]
-    return address.qualify("\n".join([*start, *map(_read_file, _CURRENT_FILES), "COMMIT;\n"]))
+    start = [_CREATION_COMMENT, PREAMBLE, _CREATE, _read_file("tables"), _RESET_PATH]
+    return address.qualify("\n".join([*start, *map(_read_file, _ROUTINE_FILES), "COMMIT;\n"]))
 
 
-def upgrade_schema(client: Client, stopped_owners: list[int]) -> None:
-    """Replace the routines of version 1 in one transaction. The index rows keep their format.
-
-    Raises:
-        JournalBusyError: An owner is alive, other than one of `stopped_owners`.
-    """
-    start = [_PREAMBLE, _EXCLUDE_OWNERS.format(stopped=", ".join(map(str, stopped_owners))), _read_file("2_drop")]
-    _run_script(client, "\n".join([*start, *map(_read_file, _CURRENT_FILES), _KEEP_FORMAT, "COMMIT;\n"]))
+def upgrade_sql() -> str:
+    """Return the statements that upgrade the tables of the previous format, and replace all routines and views."""
+    return "\n".join(map(_read_file, ["upgrade", *_ROUTINE_FILES]))
 
 
 def _read_file(name: str) -> str:
@@ -196,15 +172,6 @@ def read_move(client: Client) -> MoveRow | None:
     return msgspec.msgpack.decode(from_hex(rows[0]["value"]), type=MoveRow) if rows else None
 
 
-def _run_script(client: Client, script: str) -> None:
-    try:
-        client.retry(lambda _: client.execute(script, None, MAINTENANCE_SECONDS), _DDL_SECONDS)
-    except StatementError as error:
-        header = read_header(client)
-        if header is None or header["schema_version"] < SCHEMA_VERSION:  # Otherwise another process was first.
-            raise migration_error(client, error) from None
-
-
 def migration_error(client: Client, error: StatementError) -> Exception:
     """Return the error to raise for a failed statement of a creation or migration."""
     location = client.address.location
@@ -215,6 +182,4 @@ def migration_error(client: Client, error: StatementError) -> Exception:
         )
     if error.code == LOCK_TIMEOUT:
         return JournalBusyError(location, None, "an open transaction is using it", "retry when that has ended")
-    if error.code == TAKEN_OVER:
-        return JournalBusyError(location, None, str(error), "run `journal migrate` again")
     return client.public_error(error)

@@ -17,15 +17,15 @@ from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate
 from journal._storage.lmdb import vacuum, verify
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
-from tests.support.old_jobs import DIRECTORY
+from tests.support.old_jobs import FINISHED
 from tests.support.postgres import sql
 
-PAGE_ROWS = 100
+PAGE_ROWS = 50
 """Small enough that a record and the one that it supersedes are often on different pages."""
 
 
 def migrate_until_killed(location: str, steps: int) -> None:
-    """Migrate, and die before step number `steps`: a transaction that writes, a flush, a rename or a deletion."""
+    """Migrate, and die before step number `steps`: a write, a flush, a rename or a deletion."""
     counter = itertools.count()
 
     def kill_before(owner: Any, name: str) -> None:
@@ -40,8 +40,9 @@ def migrate_until_killed(location: str, steps: int) -> None:
     if is_postgres_url(location):
         module = import_postgres("migration")
         module.PAGE_ROWS = PAGE_ROWS
-        kill_before(import_postgres("schema"), "upgrade_schema")
-        kill_before(module._Migration, "_step")
+        kill_before(module._Migration, "_update_log")
+        kill_before(module._Migration, "_index")
+        kill_before(import_postgres("schema"), "upgrade_sql")
     else:
         vars(verify)["PAGE_ROWS"] = PAGE_ROWS
         for owner, name in ((vacuum, "_replay"), (_platform, "flush"), (_platform, "rename"), (os, "unlink")):
@@ -61,8 +62,9 @@ def usable_by(location: str) -> str:
         journal.open(location, readonly=True).close()
     except UnsupportedFormatError:
         if is_postgres_url(location):
-            return "old" if sql(location, "SELECT oldest_client FROM header") == [(1,)] else "neither"
-        assert Path(location, "data.mdb").read_bytes() == (DIRECTORY / "data.mdb").read_bytes()
+            assert sql(location, "SELECT oldest_client, to_regproc('commit_v2') IS NULL FROM header") == [(2, False)]
+        else:
+            assert Path(location, "data.mdb").read_bytes() == (FINISHED / "data.mdb").read_bytes()
         return "old"
     return "new"
 
@@ -89,8 +91,7 @@ def test_migration_killed_before_each_step_can_run_again(new_old_journal: Callab
             break
 
     assert steps > 5
-    phases = ["old", "neither", "new"] if is_postgres_url(reference) else ["old", "new"]
-    assert [state for state, _ in itertools.groupby(states)] == phases
+    assert [state for state, _ in itertools.groupby(states)] == ["old", "new"]
 
 
 def hold_open(directory: str) -> None:
@@ -101,7 +102,7 @@ def hold_open(directory: str) -> None:
 
 def test_directory_that_another_process_has_open_is_not_migrated(processes: Processes, tmp_path: Path) -> None:
     (directory := tmp_path / "old").mkdir()
-    shutil.copy(DIRECTORY / "data.mdb", directory)
+    shutil.copy(FINISHED / "data.mdb", directory)
     holder = processes.start(hold_open, str(directory))
     holder.receive()
 
@@ -110,4 +111,4 @@ def test_directory_that_another_process_has_open_is_not_migrated(processes: Proc
     holder.send("close")
     holder.value()
 
-    assert (caught.value.pid, migrate(directory)) == (holder.pid, 3)
+    assert (caught.value.pid, migrate(directory)) == (holder.pid, 4)

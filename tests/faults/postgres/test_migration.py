@@ -1,4 +1,4 @@
-"""Upgrading schema version 1: its owners, roles and dependent objects, and concurrent migrations."""
+"""Upgrading the schema of version 0.3: its owners, roles and dependent objects, and concurrent migrations."""
 
 import contextlib
 from collections.abc import Callable
@@ -8,6 +8,7 @@ import pytest
 
 import journal
 from journal import JournalBusyError
+from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
 from tests.support.cli import run
 from tests.support.migration import load_dump
@@ -36,17 +37,26 @@ def at_step(name: str, action: Callable[[], object]) -> Any:
 def open_old_handle(url: str) -> None:
     sql(url, "UPDATE header SET silent_after = '1 hour'; UPDATE heartbeats SET ended_at = now()")
     owner = '{"owner": 7, "host": "far", "pid": 1, "process_start": 0, "process_scope": ""}'
-    sql(url, f"CALL manage_v1('open', '{owner}', NULL)")
+    sql(url, f"CALL manage_v2('open', '{owner}', NULL)")
 
 
-def test_owner_that_is_alive_prevents_the_migration(old: str) -> None:
+def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    module = import_postgres("migration")
+    stopped_owners = module._stopped_owners
+
+    def open_after_the_first_check(client: Any) -> Any:
+        stopped = stopped_owners(client)
+        open_old_handle(old)
+        return stopped
+
+    monkeypatch.setattr(module, "_stopped_owners", open_after_the_first_check)
     with pytest.raises(JournalBusyError, match="another process has opened it"):
-        migrate(old, at_step("checking the log", lambda: open_old_handle(old)))
+        migrate(old)
     with pytest.raises(JournalBusyError, match="process 1 on far"):
         migrate(old)
 
-    sql(old, "CALL manage_v1('close', '7', NULL)")
-    assert migrate(old) == 3
+    sql(old, "CALL manage_v2('close', '7', NULL)")
+    assert migrate(old) == 4
 
 
 def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[], str]) -> None:
@@ -57,6 +67,7 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
             WHERE pronamespace = current_schema()::regnamespace
             UNION ALL SELECT concat_ws(' ', relname, attname, atttypid::regtype, pg_get_viewdef(attrelid))
             FROM pg_class JOIN pg_attribute ON attrelid = pg_class.oid WHERE relnamespace = current_schema()::regnamespace
+                AND NOT attisdropped
         ) AS objects (definition) ORDER BY 1
     """
     new = new_postgres_url()
@@ -65,25 +76,35 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
     migrate(old)
 
     assert sql(old, query) == sql(new, query)
-    assert sql(old, "SELECT to_regproc('commit_v1'), oldest_client FROM header") == [(None, 2)]
+    assert sql(old, "SELECT to_regproc('commit_v2'), oldest_client FROM header") == [(None, 3)]
 
 
 def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
     with pytest.raises(Exception, match="already exists"):
         sql(old, run("migrate", old, "--sql").stdout)
 
-    assert migrate(old) == 3
+    assert migrate(old) == 4
 
 
-def test_second_migration_takes_over_from_the_first(old: str) -> None:
-    def start_another() -> None:
-        with pytest.raises(ZeroDivisionError):
-            migrate(old, at_step("rebuilding the indexes", lambda: 1 / 0))
+def test_nothing_can_be_enqueued_or_committed_after_the_jobs_are_checked(old: str) -> None:
+    def write() -> None:
+        for statement in (f"SELECT enqueue_v1('{journal_id}', '\\x90')", "LOCK writer_lock IN EXCLUSIVE MODE"):
+            with pytest.raises(Exception, match="lock timeout"):
+                sql(old, f"SET lock_timeout = 1; {statement}")
 
-    with pytest.raises(JournalBusyError, match="taken over"):
-        migrate(old, at_step("rebuilding the indexes", start_another))
-    with pytest.raises(JournalBusyError, match="taken over"):
-        migrate(old, at_step("deleting the old indexes", lambda: migrate(old)))
+    ((journal_id,),) = sql(old, "SELECT journal_id FROM header")
+
+    assert migrate(old, at_step("checking the jobs", write)) == 4
+
+
+def test_migration_that_another_has_overtaken_changes_nothing(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def migrate_first(_: object) -> set[int]:
+        monkeypatch.undo()
+        migrate(old)
+        return set()
+
+    monkeypatch.setattr(import_postgres("migration"), "_stopped_owners", migrate_first)
+    migrate(old)
 
     assert list(journal.verify(old)) == []
 
@@ -116,6 +137,12 @@ def test_roles_and_views_keep_working(new_cluster: Callable[..., Cluster], migra
     assert sql(admin, "TABLE public.report") == sql(reader, "SELECT count(*) FROM effects") == report
     with journal.open(reader, readonly=True) as j, connect(enqueuer) as connection:
         j.enqueue(connection, "s", 1, op_id="1")
+    with (
+        journal.open(reader, readonly=True) as j,
+        connect(enqueuer) as connection,
+        pytest.raises(Exception, match="permission denied for function send_v2"),
+    ):
+        j.enqueue(connection, "s", 3, op_id="3", actor="ann")
     with journal.open(writer) as j:
         with connect(writer) as connection:
             j.enqueue(connection, "s", 2, op_id="2", actor="ann")

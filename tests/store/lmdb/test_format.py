@@ -2,7 +2,6 @@
 
 import json
 import random
-import shutil
 from pathlib import Path
 from typing import get_args
 
@@ -13,10 +12,11 @@ from journal import (
     UnsupportedFormatError,
 )
 from journal._records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
-from journal._storage.lmdb.format import LINK, decode_records, log_key
+from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_records, log_key, with_checksum
 from journal._store import (
     chain,
     digest,
+    encode,
 )
 from tests.support.golden import (
     DATA,
@@ -32,7 +32,7 @@ from tests.support.golden import (
     retention_rows,
 )
 from tests.support.journals import accept
-from tests.support.lmdb_files import OpenStore, read_rows
+from tests.support.lmdb_files import OpenStore, read_rows, write_rows
 from tests.support.stubs import unused
 
 
@@ -69,16 +69,15 @@ def test_stored_digests_follow_the_shared_chain_function(golden: Path, open_stor
         link = stored
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_unreleased_format_is_rejected_untouched(path: Path, tmp_path: Path, version: int) -> None:
-    source = DATA / f"format-{version}"
-    shutil.copytree(source, path)
+def test_older_format_is_rejected_untouched(golden: Path, tmp_path: Path) -> None:
+    write_rows(golden, {HEADER_KEY: with_checksum(HEADER_KEY, encode((3, "0" * 32, 0)))})
+    before = (golden / "data.mdb").read_bytes()
     for readonly in (False, True):
-        with pytest.raises(UnsupportedFormatError, match=f"format {version}, which was never released"):
-            journal.open(path, readonly=readonly)
+        with pytest.raises(UnsupportedFormatError, match="found format 3"):
+            journal.open(golden, readonly=readonly)
     with pytest.raises(UnsupportedFormatError):
-        journal.restore(path, tmp_path / "restored")
-    assert {file.name: file.read_bytes() for file in path.iterdir()} == {"data.mdb": (source / "data.mdb").read_bytes()}
+        journal.restore(golden, tmp_path / "restored")
+    assert (golden / "data.mdb").read_bytes() == before
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ CREATE TYPE :schema.move_step AS (
     after bigint, through bigint, records :schema.log[], puts :schema.map[]
 );
 
-CREATE FUNCTION :schema.hash_log_v2(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
+CREATE FUNCTION :schema.hash_log_v3(after bigint, through bigint) RETURNS bytea LANGUAGE sql STABLE
 RETURN (
     SELECT sha256(string_agg(int8send(position) || digest || body, '' ORDER BY position))
     FROM :schema.log WHERE position > after AND position <= through);
@@ -64,7 +64,7 @@ BEGIN
     ON CONFLICT (key) DO UPDATE SET value = excluded.value;
 END $$;
 
-CREATE PROCEDURE :schema.move_v2(request jsonb) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE :schema.move_v3(request jsonb) LANGUAGE plpgsql AS $$
 BEGIN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;

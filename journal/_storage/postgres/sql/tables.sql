@@ -12,9 +12,10 @@ CREATE TABLE header (
     -- The lineage. A change means that this may be a copy that lacks recent commits.
     object_ids text,
     system_id bigint,
-    timeline text
+    timeline text,
+    format_version integer NOT NULL  -- the format of the records and index rows
 );
-INSERT INTO header (schema_version, oldest_client) VALUES (1, 1);
+INSERT INTO header (schema_version, oldest_client, format_version) VALUES (3, 3, 5);
 
 CREATE TABLE log (
     position bigint PRIMARY KEY,
@@ -56,6 +57,8 @@ CREATE TABLE heartbeats (
     seen_at timestamptz NOT NULL DEFAULT clock_timestamp(),
     ended_at timestamptz
 );
+-- Finds the owners that may have expired. An index on seen_at would grow with every heartbeat.
+CREATE INDEX heartbeats_by_age ON heartbeats (opened_at);
 
 -- Key ranges that other owners must not change for a moment, so that a slow or distant owner does not starve.
 CREATE TYPE key_range AS (low bytea, high bytea);  -- excludes high
@@ -72,3 +75,5 @@ CREATE TABLE writer_lock ();
 
 -- Calling setval makes a commit wait for the write-ahead log. Unlike an insert, it works when the tables cannot grow.
 CREATE SEQUENCE barriers;
+
+CREATE SEQUENCE outbox_ids;

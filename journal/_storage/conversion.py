@@ -1,0 +1,154 @@
+"""Converts the log of format 4, which version 0.3 wrote, to the current format.
+
+Each store's migration reads its log with `read_record`, calls `check_finished`, writes the result of `rechain`, and derives
+the index rows from that. Data rows are kept as they are.
+
+When a field of a record changes, convert it in `_convert`. If its type is not in `_FIELDS` yet, add the fields that it had
+in format 4. A new field with a suitable default needs nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from journal import _records as records, _store
+from journal._storage.verify import LogItem
+from journal.errors import CorruptRecordError, UnsupportedFormatError
+
+_JOB_FIELDS: Final = """
+    handler stream epoch op_id operation submitted_at at previous status order generation failures deaths owner due_at
+    reason error result effect wait requires actor note traceback worker claim is_isolated ready_at ready_after assignee
+    priority is_new is_behind is_unprepared holds_order debounced_at topics gather needs limited_since counts permit
+    accepted has_stalled labels parent parent_id root cancels_children divergence is_expired not_before
+"""
+_CALL_FIELDS: Final = """
+    job kind key name is_keyed arguments at previous generation runs failed_lookups due_at pinned error has_excluded
+    resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_since traceback
+    sources answer checked_restore value_hash outer
+"""
+_FIELDS: Final[dict[int, tuple[type[records.Stored], list[str]]]] = {
+    7: (records.JobRecord, _JOB_FIELDS.split()),
+    8: (records.CallRecord, _CALL_FIELDS.split()),
+}
+"""By tag, the current type of a record and its fields in format 4. Other records are the same in both formats."""
+
+CHECKED_TABLES: Final = (_store.CURSORS, _store.HANDLERS, _store.OUTBOX)
+"""The tables whose rows `check_finished` needs."""
+_HANDLER_CURSOR: Final = _store.CURSORS + b"handler:"
+_ADVICE: Final = (
+    "with version 0.3, stop submitting, run a worker until `journal jobs` lists only completed and cancelled jobs and the "
+    "outbox is empty, and retry or cancel those that do not finish; then run `journal migrate`. "
+    "If this is a backup, first restore it with version 0.3"
+)
+
+_decode: Final = msgspec.msgpack.Decoder(records.LogRecord).decode
+
+
+def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
+    """Change the fields of a record from format 4 to the current one. An old record may lack its last fields."""
+    if kind is records.CallRecord:
+        fields["is_main"] = bool(fields.get("is_main"))
+
+
+def read_record(position: int, body: bytes) -> records.LogRecord:
+    """Decode a record of format 4 as one of the current format. Raise `CorruptRecordError` if that fails."""
+    try:
+        tag, *values = msgspec.msgpack.decode(body)
+        if tag in _FIELDS:
+            kind, names = _FIELDS[tag]
+            fields = dict(zip(names, values, strict=False))
+            _convert(kind, fields)
+            body = _store.encode(kind(**fields))
+        record: records.LogRecord = _decode(body)
+    except (msgspec.DecodeError, TypeError, ValueError) as error:
+        raise CorruptRecordError(position, f"it cannot be decoded ({error})") from error
+    return record
+
+
+def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[LogItem]]:
+    """Replace the stored bytes and the digest of each converted record.
+
+    The old hash chain is checked, because the new one would hide a missing or altered record.
+    """
+    old_link = new_link = _store.digest(journal_id.encode())
+    last = 0
+    for page in pages:
+        converted: list[LogItem] = []
+        for position, record, body, stored in page:
+            first = position
+            if isinstance(record, records.PrunedRecord):
+                first = record.first
+            if first != last + 1:
+                raise CorruptRecordError(last + 1, _store.MISSING)
+            if not _follows(old_link, (position, record, body, stored)):
+                raise CorruptRecordError(position, "its digest does not follow from the previous record")
+            new_link = _store.chain(new_link, position, record)
+            if isinstance(record, records.OperationRecord):
+                converted.append((position, record, body, new_link))
+            else:
+                converted.append((position, record, _store.encode(record), new_link))
+            old_link = stored
+            last = position
+        yield converted
+
+
+def _follows(link: bytes, item: LogItem) -> bool:
+    position, record, body, stored = item
+    if isinstance(record, records.OperationRecord):
+        return stored == _store.chain(link, position, record)
+    if isinstance(record, records.PrunedRecord) or records.is_erased(record):  # These keep the original's digest.
+        return True
+    return stored == _store.digest(link + _store.pack_u64(position) + body)
+
+
+def check_finished(location: str, rows: list[_store.Row], pages: Iterable[list[LogItem]]) -> None:
+    """Raise `UnsupportedFormatError` if a job is unfinished, because its replay might not recognize its earlier calls.
+
+    `rows` are those of `CHECKED_TABLES`. What a worker still has to do for a finished job needs no replay, and is kept.
+    """
+    by_key = {row.key: row for row in rows}
+    starts: dict[str, dict[str, int]] = {}  # by stream and handler, the position after which a job may have no record
+    for row in rows:
+        if row.key.startswith(_store.HANDLERS):
+            name = row.key[1:]
+            handler = _store.decode_row(row, records.HandlerRow)
+            start = handler.start
+            if cursor := by_key.get(_HANDLER_CURSOR + name):
+                start = max(start, _store.decode_row(cursor, records.CursorRow).cursor)
+            starts.setdefault(handler.stream, {})[name.decode()] = start
+    unfinished = _unfinished_jobs(starts, pages)
+    for row in rows:
+        if row.key.startswith(_store.OUTBOX):
+            with contextlib.suppress(CorruptRecordError):  # A malformed entry never becomes a job.
+                entry = _store.decode_row(row, records.OutboxRow)
+                if entry.handler or entry.stream in starts:
+                    unfinished.append(f"{entry.op_id!r} in the outbox")
+    if unfinished:
+        found = f"format 4 with unfinished jobs ({len(unfinished)}, such as {unfinished[0]})"
+        raise UnsupportedFormatError(location, found, records.FORMAT_VERSION, advice=_ADVICE)
+
+
+def _unfinished_jobs(starts: dict[str, dict[str, int]], pages: Iterable[list[LogItem]]) -> list[str]:
+    recorded: dict[tuple[str, int], str] = {}
+    unrecorded: dict[tuple[str, int], records.OperationRecord] = {}
+    for page in pages:
+        for position, record, _, _ in page:
+            match record:
+                case records.OperationRecord() if record.payload:
+                    for handler, start in starts.get(record.stream, {}).items():
+                        if position > start:
+                            unrecorded[handler, position] = record
+                case records.ResetRecord():
+                    unrecorded = {job: each for job, each in unrecorded.items() if each.stream != record.stream}
+                case records.JobRecord():
+                    job = record.handler, record.operation
+                    unrecorded.pop(job, None)
+                    recorded[job] = record.op_id
+                    if record.status in records.FINISHED:
+                        del recorded[job]
+    ids = recorded | {job: operation.op_id for job, operation in unrecorded.items()}
+    return [f"{op_id!r} of handler {handler!r}" for (handler, _), op_id in ids.items()]
