@@ -229,15 +229,8 @@ def lane_kind(job: JobRecord) -> LaneKind:
 
 
 def is_ready(job: JobRecord) -> bool:
-    """Return whether a worker may claim a recorded job. Format 3 did not set `ready_after`."""
-    return bool(job.ready_after) or job.due_at == 0
-
-
-def is_behind(job: JobRecord) -> bool:
-    """Return whether a job waits for an earlier one with its `ordered_by` value. Format 3 did not set `is_behind`."""
-    if job.is_behind:
-        return True
-    return bool(job.order) and job.status == "pending" and job.due_at is None and not job.topics
+    """Return whether a worker may claim a recorded job."""
+    return bool(job.ready_after)
 
 
 def topics_of(job: JobRecord) -> list[bytes]:
@@ -250,8 +243,6 @@ def topics_of(job: JobRecord) -> list[bytes]:
     if job.effect:
         topics.append(Topic.RESOLUTION + job.effect)
     match job.reason:
-        case "event" if not job.topics and not job.gather:  # format 3
-            topics.append(Topic.EVENT + (job.wait or "").encode())
         case "in-flight":
             topics.append(Topic.END_OF_ATTEMPT + (job.effect or b""))
         case "restored":
@@ -321,7 +312,7 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
 
     if job.order and (job.owner or job.holds_order or not is_finished):
         yield ORDER_GROUPS + handler + job.order + operation
-        if not is_behind(job):
+        if not job.is_behind:
             yield GROUP_HEADS + handler + job.order
 
     if job.reason is not None or job.topics or job.cancels_children:

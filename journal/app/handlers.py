@@ -588,7 +588,7 @@ def _cancel(reason: Any, with_children: Any, session: Session, action: Action, f
 def _advice(job: JobRecord) -> str:
     if job.status != "pending":
         return ""
-    if keys.is_behind(job):
+    if job.is_behind:
         return "; an earlier job with the same ordered_by value has not finished"
     return "; check that a worker is running and that no limit or pause holds the job, or call recover()"
 

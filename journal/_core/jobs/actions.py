@@ -126,7 +126,7 @@ class RecordedAction(Action):
         if execution.history.record_of(call) is None and self._find_replaced():
             yield from execution.replay.catch_up(turn)
             if replaced := self._find_replaced():
-                missing = Missing(replaced, is_certain=turn.is_main and bool(replaced.is_main))
+                missing = Missing(replaced, is_certain=turn.is_main and replaced.is_main)
                 raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
         yield from execution.take_turn(turn, call)
 

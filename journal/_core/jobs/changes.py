@@ -178,7 +178,7 @@ def _finish(
             if is_open(state) and (event == "complete" or state.record.phase is not records.FAILED):
                 writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
     pending = {topic: time for topic, time in quiet_times.items() if time > at}
-    if job.order and not keys.is_behind(job):
+    if job.order and not job.is_behind:
         if pending:
             fields.update(holds_order=True, topics=tuple(pending), due_at=max(pending.values()))
         else:

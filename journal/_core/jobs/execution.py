@@ -120,14 +120,14 @@ class Execution(Recorder):
 
     # The start
 
-    def begin(self, payload: bytes, *, is_async: bool, has_history: bool) -> Steps[Any]:
+    def begin(self, payload: bytes, *, has_history: bool) -> Steps[Any]:
         """Load the job's history, and return its decoded operation. `payload` is its JSON, or empty if it is unread.
 
         Raise `Suspended` to park the job if decoding fails, or if the app lacks an effect or step that was recorded.
         """
         if has_history:
             yield Read(self.history.read, is_long=self.ctx.store.is_remote)
-            self.history.prepare(self.replay, checks_path=self.handler.on_diverged == "park", is_async=is_async)
+            self.history.prepare(self.replay, checks_path=self.handler.on_diverged == "park")
             self._check_declarations()
         if not payload:
             (payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))

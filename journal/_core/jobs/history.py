@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec.structs import replace
-
 from journal._core.effects import ledger
 from journal._core.jobs import reading, topics
 from journal._core.jobs.options import declaration
@@ -84,15 +82,13 @@ class History:
         calls = (row.record for row in self.calls.values() if row.record.kind in ("effect", "step"))
         return tuple(sorted({declaration(call.kind, call.name, call.is_keyed, call.is_job_scoped) for call in calls}))
 
-    def prepare(self, replay: Replay, *, checks_path: bool, is_async: bool) -> None:
+    def prepare(self, replay: Replay, *, checks_path: bool) -> None:
         """Tell a replay which calls it has to expect."""
         patch = None
         for name, row in self.calls.items():
             call = row.record
             if call.kind == "watch":
                 continue
-            if call.is_main is None:  # In format 3, any call of an async handler may have come from a branch.
-                call = replace(call, is_main=not is_async)
             replay.unreached[name] = call
             if position := self._outcome_position(row):
                 replay.outcomes[name] = position

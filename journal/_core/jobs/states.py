@@ -7,7 +7,6 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from journal._job_keys import is_behind
 from journal._records import UNFINISHED, JobRecord, JobStatus
 from journal._store import Basis, Conflict, Receipt, Row, SpaceClass, Write, index_keys
 
@@ -57,7 +56,7 @@ def change(row: Row[JobRecord], event: JobEvent, at: int, **fields: Any) -> Writ
     """Return the write that applies an event to a job. A job that becomes pending is ready, unless it has to wait."""
     job = row.record
     status = TRANSITIONS[event][job.status]
-    values = {**_STATUS_FIELDS, "status": status, "is_behind": is_behind(job), **fields}
+    values = {**_STATUS_FIELDS, "status": status, "is_behind": job.is_behind, **fields}
     is_held = values["is_behind"] or values["topics"] or values.get("order", job.order) is None
     if status == "pending" and not is_held:
         values["due_at"] = 0

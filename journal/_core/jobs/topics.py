@@ -44,10 +44,6 @@ class Inbox:
         """Return the value that was delivered at a position."""
         return next((row for row in self._values.get(name, ()) if row.position == position), None)
 
-    def value_without_id(self, name: str) -> Row[EventRecord] | None:
-        """Return the value of a name that has no ID, or the expiry that took its place."""
-        return next((row for row in self._values.get(name, ()) if row.record.id is None), None)
-
     def used(self) -> frozenset[int]:
         """Return the positions of the values that were taken or rejected, and of the expiries."""
         rows = (row for rows in self._values.copy().values() for row in rows)

@@ -120,9 +120,9 @@ def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns:
     codec = execution.ctx.codec.of(returns, "returns")
     call = yield from _begin(execution, turn, name, "", timeout, "timeout")
     inbox = execution.history.inbox
-    if call.answer is not None or _has_expired_in_format_3(execution, call):
+    if call.answer is not None:
         yield from execution.take_turn(turn, call)
-        answer = call.answer or ()
+        answer = call.answer
     else:
         answer = yield from _take_value(execution, turn, call, codec)
     event = inbox.value_at(call.name, answer[0]) if answer else None
@@ -135,12 +135,6 @@ def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns:
     except TypeMismatchError as error:
         problem = TypeError(f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}")
         raise execution.park("code-changed", problem) from None
-
-
-def _has_expired_in_format_3(execution: Execution, call: CallRecord) -> bool:
-    """Return whether version 0.2 recorded the expiry of a wait. It did so only in the place of the value."""
-    event = execution.history.inbox.value_without_id(call.name)
-    return call.is_main is None and event is not None and event.record.value is None
 
 
 def _take_value(execution: Execution, turn: Turn, call: CallRecord, codec: TypeCodec) -> Steps[tuple[int, ...]]:
@@ -168,8 +162,6 @@ def _fits(execution: Execution, call: CallRecord, event: Row[EventRecord], codec
         problem = TypeError(f"the value of event {call.name!r} cannot be read as {codec.type!r}: {error}")
     else:
         return True
-    if call.is_main is None and execution.replay.unreached:  # Version 0.2 may have taken the value and gone on.
-        raise execution.park("code-changed", problem)
     rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
     yield from execution.record_all([], rejection)
     yield Read(partial(execution.history.inbox.read, name=call.name))

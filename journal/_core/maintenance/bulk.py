@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _job_keys as keys
 from journal._admin_values import Applied, JobFilter, Preview
 from journal._core.jobs import changes, reading
 from journal._core.jobs.reading import JobName
@@ -98,6 +97,6 @@ def _unchanged_jobs(reader: Reader, planned: Preview, now: int) -> list[JobName]
     for row in _eligible(reader, planned.action, planned.filters, now):
         job = row.record
         if max(row.position, job.operation) <= planned.position and not _needs_resolution(planned.action, job):
-            holds_back_others = bool(job.order) and not keys.is_behind(job)
+            holds_back_others = bool(job.order) and not job.is_behind
             ranked.append((holds_back_others, job.operation, JobName(job.handler, job.op_id, job.epoch, job.stream)))
     return [name for *_, name in sorted(ranked, key=lambda item: item[:2])]

@@ -71,7 +71,7 @@ class Runner:
 
     def _begin(self) -> Steps[Any]:
         has_history = self._claim.has_history or self._is_repeat
-        return self.execution.begin(self._claim.payload, is_async=self.is_async, has_history=has_history)
+        return self.execution.begin(self._claim.payload, has_history=has_history)
 
     def _will_repeat(self) -> bool:
         return self._session.registry.replays and not self._is_repeat and not self._is_dry

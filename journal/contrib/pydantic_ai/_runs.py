@@ -71,7 +71,6 @@ class Runs:
 
         Each tool call has its own counters, so parallel calls can replay in any order.
         """
-        # This is what scope="job" does, but that would change the keys of jobs that version 0.2 has started.
         job = self._job.handler, self._job.epoch, self._job.id
         prefix = *job, self._name_of(ctx), ctx.tool_call_id or "", name
         return *prefix, self._count(prefix)

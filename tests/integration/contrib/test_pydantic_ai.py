@@ -234,7 +234,7 @@ def test_concurrent_runs_keep_their_results_if_they_start_in_another_order(app: 
     assert set(outputs[0].values()) == {"first", "second"}
 
 
-def test_first_run_keeps_the_keys_of_version_0_2(app: App) -> None:
+def test_first_run_has_stable_keys(app: App) -> None:
     submit(app, new_agent(app, scripted(["re_7"]), model=test_models.TestModel()))
     app.recover()
     job = "answer", 1, "1", "answer:1:1:support"
