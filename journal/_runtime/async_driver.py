@@ -344,7 +344,6 @@ class AsyncDriver(Driver, kw_only=True):
                 value = await function()
             elif inspect.isawaitable(value := await in_thread(function)):
                 value = await value
-            scope.note_return()
             return value
         except Exception as error:
             scope.note_failure(error, started)

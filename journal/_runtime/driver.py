@@ -50,18 +50,17 @@ class Driver(msgspec.Struct, eq=False):
         """Return the `current_scope` for the function of a request."""
         attempt, journal_id = None, self.handle.store.journal_id
         if type(request) is Run and request.intent is not None:
-            attempt = RunningAttempt(request.intent, journal_id, time.monotonic(), request.deadline, is_lookup=False)
+            attempt = RunningAttempt(request.intent, journal_id, request.deadline, is_lookup=False)
             attempt.forget_after = self.handle.forget_after
         elif type(request) is Reconcile:
-            attempt = RunningAttempt(request.entry, journal_id, time.monotonic(), None, is_lookup=True)
-        is_run = attempt is not None and not attempt.is_lookup
+            attempt = RunningAttempt(request.entry, journal_id, None, is_lookup=True)
         outer = current_scope.get()
         if outer is None:
-            return CallScope(self.leases, attempt, is_run)
+            return CallScope(self.leases, attempt)
         calls = (*[call for call in outer.calls if not call.is_released], *self.leases)
         if attempt is None and len(calls) > len(self.leases):
             return CallScope(calls, outer.attempt)
-        return CallScope(calls, attempt, is_run)
+        return CallScope(calls, attempt)
 
     def log(self, request: Log) -> None:
         """Log an event."""

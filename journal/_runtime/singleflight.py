@@ -88,41 +88,29 @@ class InFlightCall(msgspec.Struct, eq=False):
 
 
 class RunningAttempt(msgspec.Struct, eq=False):
-    """One call of an effect's `run` or `reconcile`. Times are in `time.monotonic()` seconds.
+    """One call of an effect's `run` or `reconcile`.
 
     Attributes:
-        deadline: The end of `run_timeout`.
+        deadline: The end of `run_timeout`, in `time.monotonic()` seconds.
         forget_after: The option of the app, in nanoseconds.
         helpers: The names of the helpers from `journal.contrib` that were called.
-        confirm: Set by a helper, and called after `run` has returned. It raises if the effect has not taken place.
         has_acted: Set by a helper before its request can take effect, and cleared only if the request is refused.
     """
 
     entry: EffectEntry
     journal_id: str
-    started_at: float
     deadline: float | None
     is_lookup: bool
     forget_after: int | None = None
     helpers: list[str] = []
-    confirm: Callable[[], None] | None = None
     has_acted: bool = False
 
 
 class CallScope(msgspec.Struct, frozen=True):
-    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`.
-
-    `is_run` is true for the effect's `run` itself, and false for a callback that only runs inside it.
-    """
+    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`."""
 
     calls: tuple[InFlightCall, ...]
     attempt: RunningAttempt | None
-    is_run: bool = False
-
-    def note_return(self) -> None:
-        """After the callback has returned, let a helper raise if the effect has not taken place."""
-        if self.is_run and self.attempt and self.attempt.confirm:
-            self.attempt.confirm()
 
     def note_failure(self, error: Exception, started: float) -> None:
         """Prepare an exception of the callback, which began at `started` by `time.perf_counter`, for the protocol."""

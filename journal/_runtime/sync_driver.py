@@ -144,9 +144,7 @@ class SyncDriver(Driver):
         started = time.perf_counter()
         token = current_scope.set(scope := self.scope(request))
         try:
-            value = function(*arguments)
-            scope.note_return()
-            return value
+            return function(*arguments)
         except Exception as error:
             scope.note_failure(error, started)
             raise

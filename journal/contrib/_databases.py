@@ -8,17 +8,15 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from journal._imports import is_instance
-from journal._runtime.singleflight import RunningAttempt
 from journal.errors import mark_misuse
 
 Rows = Sequence[Sequence[Any]]
 
-_TRANSACTION_AGE: Final = "SELECT extract(epoch FROM statement_timestamp() - transaction_timestamp())"
+_PSYCOPG_IN_TRANSACTION: Final = ("ACTIVE", "INTRANS", "INERROR")
 
 
 class Database(Protocol):
@@ -38,8 +36,8 @@ class Database(Protocol):
     def execute(self, statement: str, **parameters: object) -> Rows:
         """Run a statement with parameters of the form `:name` inside `atomic`, and return its rows."""
 
-    def require_commit(self, attempt: RunningAttempt) -> None:
-        """Make `attempt` fail, now or when it returns, if it does not commit the transaction that is in progress."""
+    def in_transaction(self) -> bool:
+        """Return whether `atomic` would leave the commit to a transaction that is already in progress."""
 
 
 def adapt(connection: Any) -> Database:
@@ -63,7 +61,7 @@ def adapt(connection: Any) -> Database:
 
 
 def adapt_async(connection: Any) -> _AsyncPsycopg | _AsyncSqlAlchemy:
-    """Wrap an asyncio connection in an object whose methods are those of `Database`, but awaitable."""
+    """Wrap an asyncio connection in an object like `Database`, whose `atomic` and `execute` are async."""
     if is_instance(connection, "psycopg", "AsyncConnection"):
         return _AsyncPsycopg(connection)
     if is_instance(connection, "sqlalchemy.ext.asyncio", "async_scoped_session"):
@@ -93,9 +91,8 @@ class _Psycopg:
             cursor.execute(_percent_style(statement), parameters, prepare=False)
             return cursor.fetchall() if cursor.description else []
 
-    def require_commit(self, attempt: RunningAttempt) -> None:
-        if self._connection.info.transaction_status.name != "IDLE":
-            _check_age(self.execute(_TRANSACTION_AGE), attempt)
+    def in_transaction(self) -> bool:
+        return self._connection.info.transaction_status.name in _PSYCOPG_IN_TRANSACTION
 
 
 class _AsyncPsycopg:
@@ -113,18 +110,8 @@ class _AsyncPsycopg:
             await cursor.execute(_percent_style(statement), parameters, prepare=False)
             return await cursor.fetchall() if cursor.description else []
 
-    async def require_commit(self, attempt: RunningAttempt) -> None:
-        if self._connection.info.transaction_status.name != "IDLE":
-            _check_age(await self.execute(_TRANSACTION_AGE), attempt)
-
-
-def _check_age(rows: Rows, attempt: RunningAttempt) -> None:
-    """Refuse a transaction that is older than the attempt.
-
-    psycopg reports no commits, and when the effect returns, a pool may have given the connection to another thread.
-    """
-    if rows[0][0] > time.monotonic() - attempt.started_at:
-        raise _uncommitted()
+    def in_transaction(self) -> bool:
+        return self._connection.info.transaction_status.name in _PSYCOPG_IN_TRANSACTION
 
 
 class _Sqlite:
@@ -152,15 +139,8 @@ class _Sqlite:
             cursor.row_factory = None
             return list(cursor.execute(statement, parameters))
 
-    def require_commit(self, attempt: RunningAttempt) -> None:
-        def confirm() -> None:
-            with contextlib.suppress(sys.modules["sqlite3"].ProgrammingError):  # The effect has closed it.
-                if self._connection.in_transaction:
-                    raise _uncommitted()
-
-        # With autocommit=False, each commit begins the next transaction.
-        if self._connection.in_transaction and getattr(self._connection, "autocommit", None) is not False:
-            attempt.confirm = confirm
+    def in_transaction(self) -> bool:
+        return bool(self._connection.in_transaction)
 
 
 class _SqlAlchemy:
@@ -169,8 +149,8 @@ class _SqlAlchemy:
     def __init__(self, connection: Any) -> None:
         self._target = self.identity = connection
         self._is_session = is_instance(connection, "sqlalchemy.orm", "Session")
-        bind = connection.get_bind() if self._is_session else connection
-        self.vendor = _check_vendor(bind.dialect.name)
+        self._bind = connection.get_bind() if self._is_session else connection
+        self.vendor = _check_vendor(self._bind.dialect.name)
 
     @contextlib.contextmanager
     def atomic(self) -> Iterator[None]:
@@ -190,55 +170,13 @@ class _SqlAlchemy:
         result = self._connection().execute(sys.modules["sqlalchemy"].text(statement), parameters)
         return result.all() if result.returns_rows else []
 
-    def require_commit(self, attempt: RunningAttempt) -> None:
-        bind = self._target.get_bind() if self._is_session else self._target
-        is_in_outer_transaction = is_instance(bind, "sqlalchemy", "Connection") and bind.in_transaction()
-        if not self._target.in_transaction() and not is_in_outer_transaction:
-            return
-        connection = bind if is_in_outer_transaction else self._connection()
-        if self._target.in_transaction():
-            self._connection()  # A session sends its pending savepoints now, so that they count as enclosing ones.
-        events, watcher = sys.modules["sqlalchemy"].event, _TransactionWatcher()
-        names = ("commit", "rollback", "savepoint", "release_savepoint", "rollback_savepoint")
-        listeners = {name: getattr(watcher, name) for name in names}
-        for name, listener in listeners.items():
-            events.listen(connection, name, listener)
-
-        def confirm() -> None:
-            for name, listener in listeners.items():
-                events.remove(connection, name, listener)
-            if watcher.endings[:1] != ["commit"]:
-                raise _uncommitted()
-
-        attempt.confirm = confirm
+    def in_transaction(self) -> bool:
+        # A session that is bound to a connection joins the transaction of that connection.
+        is_bind_in_transaction = is_instance(self._bind, "sqlalchemy", "Connection") and self._bind.in_transaction()
+        return bool(is_bind_in_transaction or self._target.in_transaction())
 
     def _connection(self) -> Any:
         return self._target.connection() if self._is_session else self._target
-
-
-class _TransactionWatcher:
-    """Listens to a SQLAlchemy connection. The first of `endings` is the fate of a change that is made now."""
-
-    def __init__(self) -> None:
-        self.endings: list[str] = []
-        self._later_savepoints = 0
-
-    def commit(self, *_: object) -> None:
-        self.endings.append("commit")
-
-    def rollback(self, *_: object) -> None:
-        self.endings.append("rollback")
-
-    def savepoint(self, *_: object) -> None:
-        self._later_savepoints += 1
-
-    def release_savepoint(self, *_: object) -> None:
-        self._later_savepoints = max(self._later_savepoints - 1, 0)
-
-    def rollback_savepoint(self, *_: object) -> None:
-        if not self._later_savepoints:
-            self.rollback()
-        self.release_savepoint()
 
 
 class _AsyncSqlAlchemy:
@@ -263,8 +201,8 @@ class _AsyncSqlAlchemy:
         rows: Rows = await self._target.run_sync(lambda _: self._inner.execute(statement, **parameters))
         return rows
 
-    async def require_commit(self, attempt: RunningAttempt) -> None:
-        await self._target.run_sync(lambda _: self._inner.require_commit(attempt))
+    def in_transaction(self) -> bool:
+        return self._inner.in_transaction()
 
 
 class _Django:
@@ -281,20 +219,11 @@ class _Django:
             cursor.execute(_percent_style(statement), parameters or None)
             return cursor.fetchall() if cursor.description else []
 
-    def require_commit(self, attempt: RunningAttempt) -> None:
-        if not self._connection.in_atomic_block and not self._connection.get_autocommit():
-            raise mark_misuse(ValueError("connection has autocommit turned off; use transaction.atomic() instead"))
+    def in_transaction(self) -> bool:
+        if not self._connection.in_atomic_block:
+            return not self._connection.get_autocommit()
         # As for atomic(durable=True), the transactions in which a TestCase runs do not count.
-        if all(getattr(block, "_from_testcase", False) for block in self._connection.atomic_blocks[:1]):
-            return
-        commits: list[None] = []
-        self._connection.on_commit(lambda: commits.append(None))
-
-        def confirm() -> None:
-            if not commits:
-                raise _uncommitted()
-
-        attempt.confirm = confirm
+        return not getattr(self._connection.atomic_blocks[-1], "_from_testcase", False)
 
 
 def _percent_style(statement: str) -> str:
@@ -305,12 +234,3 @@ def _check_vendor(vendor: str) -> str:
     if vendor not in ("postgresql", "sqlite"):
         raise mark_misuse(ValueError(f"connection must be to PostgreSQL or SQLite, not to {vendor}"))
     return vendor
-
-
-def _uncommitted() -> RuntimeError:
-    return mark_misuse(
-        RuntimeError(
-            "sql.once() ran in a transaction that the effect does not commit, so the change could be lost; "
-            "begin and commit the transaction inside the effect"
-        )
-    )

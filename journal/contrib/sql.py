@@ -51,10 +51,9 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
     result. If the effect runs again, for example after a crash, it finds that row and returns the result without
     calling `function`.
 
-    If no transaction is in progress, the call begins and commits one. If your effect has begun one on `connection`, the
-    call is part of it, and the effect must commit it before it returns. If the transaction is still uncommitted then,
-    for example because the effect's caller began it, the effect fails with `RuntimeError`. Do not roll it back and
-    return: with psycopg and sqlite3, the journal does not notice the rollback.
+    The call begins and commits the transaction, so `connection` must not be in one. Put every statement that belongs to
+    the change into `function`. Django with `AUTOCOMMIT` off and sqlite3 with `autocommit=False` are always in a
+    transaction, and cannot be used.
 
     Args:
         connection: A psycopg, sqlite3, Django or SQLAlchemy connection to PostgreSQL or SQLite. No other thread or task
@@ -63,9 +62,9 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         returns: The type of the result. By default, the result must be plain JSON.
 
     Raises:
-        RuntimeError: It was called outside an effect, or the effect has already called `http.send`, `smtp.send` or
-            `sql.once`. Also raised if the effect's key was reused after the app's `forget_after`, and `prune` has not
-            deleted the old row.
+        RuntimeError: The connection is in a transaction, the call is outside an effect, or the effect has already
+            called `http.send`, `smtp.send` or `sql.once`. Also raised if the effect's key was reused after the app's
+            `forget_after`, and `prune` has not deleted the old row.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -74,7 +73,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         check_function(function, "function")
         database = adapt(connection)
     with _exclusively(database.identity):
-        database.require_commit(call.attempt)
+        _check_idle(database.in_transaction())
         with database.atomic():
             if not database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
                 return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
@@ -91,7 +90,8 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
     `once`, which has the details.
 
     Args:
-        connection: An asyncio connection of psycopg or SQLAlchemy. No other thread or task may be using it.
+        connection: An asyncio connection of psycopg or SQLAlchemy. It must not be in a transaction, and no other thread
+            or task may be using it.
         function: An `async def` that makes the changes on `connection`. It must neither commit nor roll back.
         returns: The type of the result. By default, the result must be plain JSON.
     """
@@ -100,7 +100,7 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
         check_function(function, "function", is_async=True)
         database = adapt_async(connection)
     with _exclusively(database.identity):
-        await database.require_commit(call.attempt)
+        _check_idle(database.in_transaction())
         async with database.atomic():
             if not await database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
                 return call.stored(await database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
@@ -227,6 +227,17 @@ def _checking_arguments() -> Iterator[None]:
     except (TypeError, ValueError) as error:
         mark_unsent(error)
         raise
+
+
+def _check_idle(is_in_transaction: bool) -> None:
+    """Refuse a transaction that could be rolled back after the journal has recorded the effect as done."""
+    if is_in_transaction:
+        raise mark_unsent(
+            RuntimeError(
+                "sql.once() commits its own transaction, but the connection is already in one; pass a connection that "
+                "is not, such as engine.connect() instead of engine.begin(), and move all statements into the function"
+            )
+        )
 
 
 def _check_updated(rows: Rows) -> None:

@@ -30,7 +30,7 @@ class Invoice:
 @app.effect(idempotent=True)
 def issue_invoices() -> list[Invoice]:
     issue = text("UPDATE invoices SET issued = true WHERE NOT issued RETURNING id, customer, email, cents")
-    with engine.begin() as db:
+    with engine.connect() as db:
         return sql.once(db, lambda: [Invoice(*row) for row in db.execute(issue)], returns=list[Invoice])
 
 
@@ -51,7 +51,7 @@ def find_charge(invoice: Invoice) -> str:
 @app.effect(idempotent=True)
 def mark_paid(invoice: Invoice) -> int:
     pay = text("UPDATE invoices SET paid_cents = paid_cents + cents WHERE id = :id")
-    with engine.begin() as db:
+    with engine.connect() as db:
         return sql.once(db, lambda: db.execute(pay, {"id": invoice.id}).rowcount)
 
 

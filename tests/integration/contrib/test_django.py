@@ -77,8 +77,7 @@ def run_sql(statement):
 def pay(order: int, fails: str = "") -> int:
     def add():
         return run_sql(f"INSERT INTO payments VALUES ({order})") // (fails != "before the commit")
-    with transaction.atomic() if order % 2 else contextlib.nullcontext():
-        count = sql.once(connection, add)
+    count = sql.once(connection, add)
     return count // (fails != "after the commit")
 
 run_sql("CREATE TABLE payments (id INTEGER)")
@@ -91,10 +90,17 @@ for order in (1, 2):
 
 with contextlib.suppress(RuntimeError), transaction.atomic():  # as with ATOMIC_REQUESTS
     pay(3)
+transaction.set_autocommit(False)
+with contextlib.suppress(RuntimeError):
+    pay(4)
+transaction.commit()
+transaction.set_autocommit(True)
 print(run_sql("SELECT * FROM payments"), app.journal.record(("pay", 3)).phase)
 
 class Payments(TestCase):
     def test(self):
+        with self.assertRaisesMessage(RuntimeError, "already in one"), transaction.atomic():
+            pay(5)
         print(pay(5))
 Payments.setUpClass()
 Payments("test").debug()

@@ -139,7 +139,7 @@ def with_psycopg(database: Database, begins: bool, then: Then) -> Any:
 
 
 def with_sqlite3(database: Database, begins: bool, then: Then) -> Any:
-    with contextlib.closing(sqlite3.connect(**database.options)) as connection, connection:
+    with contextlib.closing(sqlite3.connect(**database.options)) as connection:
         connection.row_factory = lambda _, row: {"row": row}
         if begins:
             connection.execute("BEGIN")
@@ -197,7 +197,6 @@ each_client = pytest.mark.parametrize(
     ],
     indirect=["database"],
 )
-with_and_without_transaction = pytest.mark.parametrize("begins", [True, False], ids=["begun", "idle"])
 
 
 @pytest.fixture
@@ -205,7 +204,7 @@ def database(request: pytest.FixtureRequest) -> Any:
     return request.getfixturevalue(request.param)
 
 
-def declare(app: App, client: Any, database: Database, *, begins: bool = True) -> Callable[..., Any]:
+def declare(app: App, client: Any, database: Database, *, begins: bool = False) -> Callable[..., Any]:
     """Return a function that makes one attempt of a payment. `afterwards` runs after the commit."""
 
     @app.effect(key=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
@@ -226,11 +225,8 @@ def declare(app: App, client: Any, database: Database, *, begins: bool = True) -
 
 
 @each_client
-@with_and_without_transaction
-def test_failure_before_or_after_the_commit_leaves_one_change(
-    app: App, client: Any, database: Database, begins: bool
-) -> None:
-    pay = declare(app, client, database, begins=begins)
+def test_failure_before_or_after_the_commit_leaves_one_change(app: App, client: Any, database: Database) -> None:
+    pay = declare(app, client, database)
 
     with pytest.raises(Boom):
         pay(1, Stub(Boom()))
@@ -241,6 +237,14 @@ def test_failure_before_or_after_the_commit_leaves_one_change(
     assert database.payments() == 1
     assert pay(2, lambda: None) is None
     assert database.payments() == 2
+
+
+@each_client
+def test_transaction_of_the_effect_is_refused(app: App, client: Any, database: Database) -> None:
+    with pytest.raises(RuntimeError, match="already in one"):
+        declare(app, client, database, begins=True)(1, unused)
+
+    assert (database.payments(), database.query("SELECT * FROM journal_once")) == (0, [])
 
 
 @pytest.mark.parametrize("client", [with_psycopg, with_async_psycopg, with_connection, with_async_session])
@@ -288,7 +292,7 @@ def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: 
 
     @app.effect(key=lambda: 1, idempotent=True)
     def book() -> None:
-        with on_sqlite.engine().begin() as db:
+        with on_sqlite.engine().connect() as db:
             results.append(sql.once(db, lambda: date(2027, 1, len(results) + 1), returns=date))
         raise Boom
 
@@ -306,13 +310,13 @@ def test_result_that_cannot_be_stored_undoes_the_change(app: App, on_sqlite: Dat
     assert on_sqlite.payments() == 0
 
 
-def test_caught_failure_undoes_only_the_function(app: App, on_sqlite: Database) -> None:
+def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> None:
     @app.effect(key=lambda: 1, idempotent=True)
     def pay() -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
-            db.execute(ADD)
             with contextlib.suppress(Boom):
                 sql.once(db, lambda: (db.execute(ADD), Stub(Boom())()))
+            db.execute(ADD)
 
     pay()
 
@@ -345,8 +349,8 @@ def test_transaction_of_the_caller_is_refused(pay_on: Callable[..., Any], on_sql
             if library == "bound session":
                 connection = stack.enter_context(Session(connection))
 
-        with pytest.raises(RuntimeError, match="begin and commit the transaction inside the effect"):
-            pay_on(connection)
+        with pytest.raises(RuntimeError, match="already in one"):
+            pay_on(connection, unused)
 
 
 def test_psycopg_transaction_of_the_caller_is_refused(
@@ -360,17 +364,17 @@ def test_psycopg_transaction_of_the_caller_is_refused(
         async with await psycopg.AsyncConnection.connect(**on_postgres.options) as async_connection:
             await async_connection.execute("SELECT 1")
             with psycopg.connect(**on_postgres.options) as connection:
-                connection.execute("SELECT pg_sleep(1)")  # longer than a reply can be late
-                with pytest.raises(RuntimeError, match="inside the effect"):
+                connection.execute("SELECT 1")
+                with pytest.raises(RuntimeError, match="already in one"):
                     pay_on(connection, unused)
-            with pytest.raises(RuntimeError, match="inside the effect"):
+            with pytest.raises(RuntimeError, match="already in one"):
                 await pay_async(async_connection)
 
     asyncio.run(view())
 
 
-def test_forgotten_commit_parks_the_job(app: App, on_postgres: Database) -> None:
-    @app.effect(idempotent=True)
+def test_open_transaction_parks_the_job_as_failed_and_not_as_uncertain(app: App, on_postgres: Database) -> None:
+    @app.effect
     async def pay() -> None:
         async with AsyncSession(on_postgres.async_engine()) as session:
             await session.execute(text("SELECT 1"))
@@ -384,7 +388,7 @@ def test_forgotten_commit_parks_the_job(app: App, on_postgres: Database) -> None
     app.recover()
 
     assert (job.info().status, job.info().reason, on_postgres.payments()) == ("parked", "failed", 0)
-    assert "does not commit" in str(job.info().error)
+    assert "already in one" in str(job.info().error)
 
 
 def test_autocommit_engine_is_refused(pay_on: Callable[..., Any], on_postgres: Database) -> None:
@@ -471,47 +475,12 @@ def test_prune_deletes_older_rows(app: App, clock: ManualClock, on_postgres: Dat
     assert on_postgres.query("SELECT result FROM journal_once") == [("0",)]
 
 
-@pytest.mark.parametrize("library", ["connection", "session", "bound session"])
-@pytest.mark.parametrize("rolled_back", ["outer", "inner", "later"])
-def test_rollback_of_an_enclosing_savepoint_is_noticed(
-    app: App, on_sqlite: Database, library: str, rolled_back: str
-) -> None:
-    @app.effect(key=lambda: 1, idempotent=True)
-    def pay() -> None:
-        db: Any
-        with contextlib.ExitStack() as stack:
-            if library == "session":
-                db = stack.enter_context(Session(on_sqlite.engine()))
-                stack.enter_context(db.begin())
-            else:
-                db = stack.enter_context(on_sqlite.engine().begin())
-            if library == "bound session":
-                db = stack.enter_context(Session(db))
-            savepoints = {"outer": db.begin_nested(), "inner": db.begin_nested()}
-            sql.once(db, lambda: db.execute(text(ADD)).rowcount)
-            savepoints["later"] = db.begin_nested()
-            db.execute(text(ADD))
-            for name, savepoint in reversed(savepoints.items()):
-                if name == rolled_back:
-                    savepoint.rollback()
-                else:
-                    savepoint.commit()
-
-    if rolled_back == "later":
-        pay()
-    else:
-        with pytest.raises(RuntimeError, match="does not commit"):
-            pay()
-
-    assert on_sqlite.payments() == (rolled_back == "later")
-
-
 def test_key_that_is_reused_after_forget_after_is_refused_until_its_row_is_pruned(
     tmp_path: Path, on_sqlite: Database
 ) -> None:
     clock = ManualClock()
     with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
-        pay = app.effect(name="pay", idempotent=True)(lambda: with_sqlite3(on_sqlite, True, lambda: "paid"))
+        pay = app.effect(name="pay", idempotent=True)(lambda: with_sqlite3(on_sqlite, False, lambda: "paid"))
 
         @app.handler
         def work(pays: bool) -> Any:
@@ -541,7 +510,7 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
 
     def open_app(name: str) -> Any:
         app = App(tmp_path / name, clock=clock, retention=60, forget_after=600)
-        pay = app.effect(name="pay", idempotent=True)(lambda: [with_sqlite3(on_sqlite, True, int), afterwards()])
+        pay = app.effect(name="pay", idempotent=True)(lambda: [with_sqlite3(on_sqlite, False, int), afterwards()])
         work: Any = app.handler(name="work")(lambda _: pay())
         work.submit(1, id="a")
         return contextlib.closing(app)
