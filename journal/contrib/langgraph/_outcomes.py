@@ -44,10 +44,6 @@ class EffectInFlightError(errors.EffectInFlightError, GraphBubbleUp):
     """Stops the graph."""
 
 
-class MissingKeyError(RuntimeError, GraphBubbleUp):
-    """Stops a graph in which a call can have no default key."""
-
-
 _STOPPING: Final[dict[type[Exception], type[Exception]]] = {
     errors.EffectUnresolvedError: EffectUnresolvedError,
     errors.EffectUncertainError: EffectUncertainError,

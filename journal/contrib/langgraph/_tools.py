@@ -3,31 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import inspect
 import typing
-from collections.abc import Callable, Collection, Iterator
-from contextvars import ContextVar
-from typing import Any, Final, ParamSpec, TypeVar
+from collections.abc import Callable, Collection
+from typing import Any, ParamSpec, TypeVar
 
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import InjectedToolArg
-from langgraph.errors import GraphInterrupt
+from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.prebuilt import ToolRuntime
 
 from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_attempt
+from journal._codec.keys import encode_key
+from journal._core.effects import ledger
 from journal.app.decorators import allow_large_result
 from journal.app.functions import Function, is_async
 from journal.app.options import exception_types
 from journal.contrib.langgraph import _outcomes
-from journal.contrib.langgraph._keys import Key, call_key, running, stop_if_unknown
 
 P = ParamSpec("P")
 R = TypeVar("R")
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
-
-_key_parts: Final[ContextVar[tuple[str | int, ...]]] = ContextVar("journal_tool_key")
+Key = tuple[str | int, ...]
 
 
 def at_most_once(
@@ -41,27 +39,30 @@ def at_most_once(
 ) -> Callable[[Callable[P, R]], Effect[P, R]]:
     """Make a LangGraph tool an effect, so that a graph that resumes after a crash does not repeat it.
 
-    Put `@at_most_once(app)` below `@tool`. A repeated call then gets the recorded result, or the recorded
-    `ToolException`.
+    Put `@at_most_once(app, key=...)` below `@tool`. A call with the same key then gets the recorded result, or the
+    recorded `ToolException`.
 
     The tool may call LangGraph's `interrupt()` before it acts, but not afterwards, because an interrupted tool runs
     again.
 
-    If it is unknown whether a call happened, an error stops the graph, even with `handle_tool_errors`. With the default
-    key, the tool also refuses new calls in that LangGraph thread until the outcome is known.
+    If it is unknown whether a call happened, an error stops the graph, even with `handle_tool_errors`.
 
     Args:
         app: The app that records the calls.
-        key: A function of the tool's arguments that decides which calls are the same, such as `lambda order: order`. By
-            default, each tool call in a model's message is its own effect. That default needs a `ToolNode` in a graph
-            with a checkpointer and `durability="sync"`, and otherwise raises `RuntimeError`.
+        key: Required. A function of the tool's arguments that identifies the action, such as `lambda order: order`. Do
+            not use the ID of the tool call, which changes if the model requests the same action again.
         not_performed: Exception types that prove that nothing happened, so that the tool may run again.
         permanent: Exception types that are final, such as a declined card.
         exclude: The names of arguments that must not be stored. Arguments that LangGraph injects are always excluded.
         **options: The other options of `App.effect`.
     """
     if not isinstance(app, App):
-        raise TypeError(f"expected an App, not {app!r}; write @at_most_once(app)")
+        raise TypeError(f"expected an App, not {app!r}; write @at_most_once(app, key=...)")
+    if key is None:
+        raise TypeError(
+            "at_most_once requires key=, a function of the tool's arguments that identifies the action, such as "
+            "key=lambda order: order; do not use the tool call's ID, which changes if the model asks again"
+        )
     not_performed = exception_types(not_performed, "not_performed")
     permanent = exception_types(permanent, "permanent")
     excluded = [exclude] if isinstance(exclude, str) else exclude
@@ -75,30 +76,29 @@ def at_most_once(
         results = _outcomes.Results(hints.get("return", Any))
         body = _inside_effect(app, function, (*not_performed, *permanent), results)
         effect = app.effect(
-            key=key or (lambda: _key_parts.get()),  # noqa: PLW0108 - `get` has a positional-only parameter
+            key=key,
             not_performed=(GraphInterrupt, *not_performed),
             permanent=(_outcomes.ReportedToolError, *permanent),
             exclude=[*excluded, *injected],
             **options,
         )(allow_large_result(body))
-        find_key = _key_finder(app, declared, key)
-        tool: Effect[P, R] = _outside_effect(app, function, effect, declared.name, find_key=find_key, results=results)
+        tool: Effect[P, R] = _outside_effect(app, function, effect, _key_finder(declared, key), results)
         return tool
 
     return decorate
 
 
-def _key_finder(app: App, declared: Function, key: Callable[..., Any] | None) -> Callable[..., Key]:
-    """Return a function of a call's arguments that returns the parts of the effect's key that follow its name."""
-    if key is None:
-        return lambda *_args, **_kwargs: call_key(app, declared.name)
+def _key_finder(declared: Function, key: Callable[..., Any]) -> Callable[..., Key]:
+    """Return a function of a call's arguments that returns the effect's key."""
     names = declared.names_taken_by(key, "key")
 
     def find_key(*args: Any, **kwargs: Any) -> Key:
         bound = declared.signature.bind(*args, **kwargs)
         bound.apply_defaults()
         parts = key(**{each: bound.arguments[each] for each in names})
-        return parts if isinstance(parts, tuple) else (parts,)
+        if isinstance(parts, tuple):
+            return declared.name, *parts
+        return declared.name, parts
 
     return find_key
 
@@ -113,7 +113,7 @@ def _is_injected(hint: Any) -> bool:
 
 
 def _outside_effect(
-    app: App, function: Any, effect: Any, name: str, *, find_key: Callable[..., Key], results: _outcomes.Results
+    app: App, function: Any, effect: Any, find_key: Callable[..., Key], results: _outcomes.Results
 ) -> Any:
     """Return the function that LangGraph calls. If an attempt fails and there is a lookup, it asks that at once."""
     lookups = []
@@ -139,27 +139,40 @@ def _outside_effect(
         return await effect(*args, **kwargs)
 
     def call(*args: Any, **kwargs: Any) -> Any:
-        parts = find_key(*args, **kwargs)
+        key = find_key(*args, **kwargs)
         try:
-            with _using_key(name, parts), _outcomes.presenting_errors():
+            with _outcomes.presenting_errors():
                 return results.decode(settle(*args, **kwargs))
         except Exception as error:
-            stop_if_unknown(app, (name, *parts), error)
+            _stop_if_unknown(app, key, error)
             raise
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        parts = await asyncio.to_thread(find_key, *args, **kwargs)
+        key = find_key(*args, **kwargs)
         try:
-            with _using_key(name, parts), _outcomes.presenting_errors():
+            with _outcomes.presenting_errors():
                 return results.decode(await settle_async(*args, **kwargs))
         except Exception as error:
-            await asyncio.to_thread(stop_if_unknown, app, (name, *parts), error)
+            await asyncio.to_thread(_stop_if_unknown, app, key, error)
             raise
 
     wrapper: Any = functools.wraps(function)(call_async if is_async(function) else call)
     wrapper.reconcile = reconcile
     wrapper.audit = effect.audit
     return wrapper
+
+
+def _stop_if_unknown(app: App, key: Key, error: Exception) -> None:
+    """Stop the graph if a call may have acted before it raised `error`. This reads the journal.
+
+    An idempotent effect raises its function's own exception, which the model would take for a proof of failure.
+    """
+    if isinstance(error, GraphBubbleUp):
+        return
+    handle = app._sessions.get().handle  # noqa: SLF001 - private to users
+    if ledger.is_open(handle.read(lambda reader: ledger.read_effect(reader, encode_key(key)))):
+        advice = "resume the graph to repeat the call under the same key"
+        raise _outcomes.EffectUnresolvedError(key, "run-failed", app.journal.record(key), advice=advice) from error
 
 
 def _escaping(lookup: Any, results: _outcomes.Results) -> Any:
@@ -172,16 +185,6 @@ def _escaping(lookup: Any, results: _outcomes.Results) -> Any:
         return results.escape(await lookup(*args, **kwargs))
 
     return functools.wraps(lookup)(look_up_async if is_async(lookup) else look_up)
-
-
-@contextlib.contextmanager
-def _using_key(name: str, parts: tuple[str | int, ...]) -> Iterator[None]:
-    token = _key_parts.set(parts)
-    try:
-        with running((name, *parts)):
-            yield
-    finally:
-        _key_parts.reset(token)
 
 
 def _inside_effect(

@@ -2,12 +2,10 @@ import asyncio
 import base64
 import dataclasses
 import enum
-import operator
 import socket
-import threading
 import uuid
 from pathlib import Path
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any
 
 import httpx
 import ormsgpack
@@ -30,6 +28,10 @@ from tests.support.platforms import needs_fork
 
 THREAD = {"configurable": {"thread_id": "1"}}
 PROMPT = {"messages": ["Refund my orders."]}
+
+
+def by_order(order: int) -> int:
+    return order
 
 
 def new_graph(refund: Any, checkpointer: Any, orders: tuple[int, ...] = (7,), *, uses_send: bool = False) -> Any:
@@ -67,7 +69,7 @@ async def approved_refund_async(order: int) -> str:
 @pytest.mark.parametrize("is_integrated, refunds", [(False, 2), (True, 1)])
 def test_refunds_after_sigkill(app: App, bank: Path, fatal_refund: Any, is_integrated: bool, refunds: int) -> None:
     if is_integrated:
-        fatal_refund = at_most_once(app)(fatal_refund)
+        fatal_refund = at_most_once(app, key=by_order)(fatal_refund)
         fatal_refund.reconcile(lambda: bank.read_text().strip())
 
     def run(value: Any) -> Any:
@@ -80,7 +82,7 @@ def test_refunds_after_sigkill(app: App, bank: Path, fatal_refund: Any, is_integ
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_each_interrupt_gets_its_own_answer(app: App, is_async: bool) -> None:
-    refund = at_most_once(app)(approved_refund_async if is_async else approved_refund)
+    refund = at_most_once(app, key=by_order)(approved_refund_async if is_async else approved_refund)
     graph = new_graph(refund, InMemorySaver(), (7, 8), uses_send=True)
     ids = {question.value: question.id for question in invoke(graph, PROMPT, is_async)["__interrupt__"]}
     invoke(graph, Command(resume={ids[7]: "yes"}), is_async)
@@ -89,7 +91,9 @@ def test_each_interrupt_gets_its_own_answer(app: App, is_async: bool) -> None:
 
 
 def test_approval_is_not_reused_by_another_call_in_the_same_task(app: App) -> None:
-    graph = new_graph(at_most_once(app)(approved_refund), InMemorySaver(), (7, 8)).with_config(max_concurrency=1)
+    graph = new_graph(at_most_once(app, key=by_order)(approved_refund), InMemorySaver(), (7, 8)).with_config(
+        max_concurrency=1
+    )
     with pytest.raises(NotPerformed, match="its own Send"):
         for value in (PROMPT, Command(resume="yes"), Command(resume="no")):
             invoke(graph, value)
@@ -99,7 +103,7 @@ def test_approval_is_not_reused_by_another_call_in_the_same_task(app: App) -> No
 def test_failed_async_tool_with_injected_arguments_is_not_repeated(app: App) -> None:
     calls = []
 
-    @at_most_once(app)
+    @at_most_once(app, key=by_order)
     async def refund(
         order: int, runtime: ToolRuntime, config: RunnableConfig, state: Annotated[Any, InjectedState]
     ) -> str:
@@ -114,15 +118,26 @@ def test_failed_async_tool_with_injected_arguments_is_not_repeated(app: App) -> 
     assert calls == [(7, "1", True)]
 
 
-@pytest.mark.parametrize("durability", [None, "async", "exit"])
-def test_default_key_requires_sync_durability(app: App, durability: str | None) -> None:
-    with pytest.raises(RuntimeError, match='durability="sync"'):
-        new_graph(at_most_once(app)(approved_refund), InMemorySaver()).invoke(PROMPT, THREAD, durability=durability)
-    assert list(app.journal.effects()) == []
+def test_missing_key_is_refused_at_declaration(app: App) -> None:
+    with pytest.raises(TypeError, match=r"requires key=.*lambda order: order"):
+        at_most_once(app)
 
 
-def test_explicit_key_needs_no_checkpointer(app: App, bank: Path, fatal_refund: Any) -> None:
-    refund = at_most_once(app, key=lambda order: order)(fatal_refund)
+def test_key_with_the_thread_id_runs_the_tool_once_in_each_thread(app: App) -> None:
+    threads = []
+
+    @at_most_once(app, key=lambda order, config: (config["configurable"]["thread_id"], order))
+    def refund(order: int, config: RunnableConfig) -> str:
+        threads.append(config["configurable"]["thread_id"])
+        return "refunded"
+
+    for thread in ("a", "b", "a"):
+        new_graph(refund, InMemorySaver()).invoke(PROMPT, {"configurable": {"thread_id": thread}})
+    assert threads == ["a", "b"]
+
+
+def test_tool_needs_no_checkpointer(app: App, bank: Path, fatal_refund: Any) -> None:
+    refund = at_most_once(app, key=by_order)(fatal_refund)
     assert [replies(new_graph(refund, None).invoke(PROMPT)) for _ in range(2)] == [["re_7"], ["re_7"]]
     assert bank.read_text().split() == ["re_7"]
 
@@ -170,7 +185,7 @@ def unanswered_refund(bank: Path, fault: str) -> Any:
 @pytest.mark.parametrize("has_lookup", [False, True])
 @pytest.mark.parametrize("fault", ["timeout", "dropped", "reported"])
 def test_lost_answer_never_reaches_the_model(app: App, bank: Path, fault: str, has_lookup: bool) -> None:
-    effect = at_most_once(app)(unanswered_refund(bank, fault))
+    effect = at_most_once(app, key=by_order)(unanswered_refund(bank, fault))
     if has_lookup:
         effect.reconcile(lambda: bank.read_text().strip())
     graph = insisting_graph(tool(effect), handle_tool_errors=True)
@@ -187,7 +202,7 @@ def test_lost_answer_never_reaches_the_model(app: App, bank: Path, fault: str, h
 def test_async_tool_is_looked_up_after_a_timeout(app: App) -> None:
     calls = []
 
-    @at_most_once(app)
+    @at_most_once(app, key=by_order)
     async def refund(order: int) -> str:
         calls.append(order)
         raise TimeoutError
@@ -197,17 +212,15 @@ def test_async_tool_is_looked_up_after_a_timeout(app: App) -> None:
 
 
 def test_unknown_outcome_stops_a_graph_with_parallel_tasks(app: App, bank: Path) -> None:
-    graph = new_graph(at_most_once(app)(unanswered_refund(bank, "timeout")), InMemorySaver(), (7, 8), uses_send=True)
+    graph = new_graph(
+        at_most_once(app, key=by_order)(unanswered_refund(bank, "timeout")), InMemorySaver(), (7, 8), uses_send=True
+    )
     with pytest.raises(EffectUnresolvedError):
         invoke(graph, PROMPT)
 
 
-class PlainState(TypedDict):
-    messages: Annotated[list[Any], operator.add]
-
-
-def tools_only(refund: Any, state: Any = MessagesState) -> Any:
-    graph = StateGraph(state).add_node("tools", ToolNode([refund])).set_entry_point("tools")
+def tools_only(refund: Any) -> Any:
+    graph = StateGraph(MessagesState).add_node("tools", ToolNode([refund])).set_entry_point("tools")
     return graph.compile(InMemorySaver())
 
 
@@ -230,7 +243,7 @@ def test_tool_exception_is_recorded_and_reaches_the_model(app: App) -> None:
     errors = [NoSuchOrder("no such order")]
 
     @tool
-    @at_most_once(app)
+    @at_most_once(app, key=by_order)
     def refund(order: int) -> str:
         """Refund an order."""
         raise errors.pop()
@@ -241,26 +254,19 @@ def test_tool_exception_is_recorded_and_reaches_the_model(app: App) -> None:
     assert [(message.status, message.content) for message in messages] == [("error", "no such order")] * 2
 
 
-@pytest.mark.parametrize("state", [MessagesState, PlainState])
-def test_call_id_may_be_reused_in_a_later_turn(app: App, bank: Path, fatal_refund: Any, state: Any) -> None:
-    graph = tools_only(tool(at_most_once(app)(fatal_refund)), state)
+def test_call_id_may_be_reused_in_a_later_turn(app: App, bank: Path, fatal_refund: Any) -> None:
+    graph = tools_only(tool(at_most_once(app, key=by_order)(fatal_refund)))
     for order in (7, 7, 8):
         invoke(graph, request(order))
     assert [travel_back(graph, is_fork=is_fork).content for is_fork in (False, True)] == ["re_8"] * 2
-    assert bank.read_text().split() == ["re_7", "re_7", "re_8"]
-
-
-def test_call_that_version_0_2_recorded_is_not_repeated(app: App, bank: Path, fatal_refund: Any) -> None:
-    app.journal.effect(("refund", "1", "call_0"), run=lambda: "earlier", request={"order": 7})
-    graph = tools_only(tool(at_most_once(app)(fatal_refund)))
-    assert (invoke(graph, request(7))["messages"][-1].content, bank.read_text()) == ("earlier", "")
+    assert bank.read_text().split() == ["re_7", "re_8"]
 
 
 def test_large_result_with_an_artifact_is_recorded(app: App) -> None:
     results = [("x" * 100_000, b"receipt")]
 
     @tool(response_format="content_and_artifact")
-    @at_most_once(app)
+    @at_most_once(app, key=by_order)
     def refund(order: int):  # type: ignore[no-untyped-def]  # the case under test
         """Refund an order."""
         return results.pop()
@@ -274,7 +280,7 @@ def test_command_is_recorded(app: App) -> None:
     texts = ["refunded"]
 
     @tool
-    @at_most_once(app)
+    @at_most_once(app, key=by_order)
     def refund(order: int, call_id: Annotated[str, InjectedToolCallId]) -> Command:
         """Refund an order."""
         return Command(update={"messages": [ToolMessage(texts.pop(), tool_call_id=call_id)]})
@@ -284,10 +290,8 @@ def test_command_is_recorded(app: App) -> None:
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("error,key_count", [(TimeoutError, 1), (NotPerformed, 2)])
-def test_idempotent_tool_keeps_its_key_unless_it_was_not_performed(
-    app: App, error: type[Exception], key_count: int, is_async: bool
-) -> None:
+@pytest.mark.parametrize("error", [TimeoutError, NotPerformed])
+def test_idempotent_tool_keeps_its_key(app: App, error: type[Exception], is_async: bool) -> None:
     keys = []
 
     def refund(order: int) -> str:
@@ -301,20 +305,18 @@ def test_idempotent_tool_keeps_its_key_unless_it_was_not_performed(
         """Refund an order."""
         return refund(order)
 
-    effect = at_most_once(app, idempotent=True)(refund_async if is_async else refund)
+    effect = at_most_once(app, key=by_order, idempotent=True)(refund_async if is_async else refund)
     graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
     try:
         state = invoke(graph, PROMPT, is_async)
     except EffectUnresolvedError:
         state = invoke(graph, None, is_async)
-    assert (state["messages"][-1].content, len(set(keys))) == ("refunded", key_count)
+    assert (state["messages"][-1].content, len(set(keys))) == ("refunded", 1)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("key", [lambda order: order, lambda order, shop: (shop, order)], ids=["value", "tuple"])
-def test_idempotent_tool_with_its_own_key_stops_the_graph_if_its_answer_is_lost(
-    app: App, key: Any, is_async: bool
-) -> None:
+def test_idempotent_tool_stops_the_graph_if_its_answer_is_lost(app: App, key: Any, is_async: bool) -> None:
     keys = []
 
     def refund(order: int, shop: str = "main") -> str:
@@ -335,20 +337,17 @@ def test_idempotent_tool_with_its_own_key_stops_the_graph_if_its_answer_is_lost(
     assert (invoke(graph, None, is_async)["messages"][-1].content, len(set(keys))) == ("refunded", 1)
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
-def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(
-    app: App, bank: Path, idempotent: bool
-) -> None:
+def test_call_is_not_repeated_after_a_fallback_has_hidden_an_unknown_outcome(app: App, bank: Path) -> None:
     def report(state: Any) -> Any:
         return {"messages": [ToolMessage(str(state["error"]), tool_call_id="call_0")]}
 
-    node = ToolNode([tool(at_most_once(app, idempotent=idempotent)(unanswered_refund(bank, "timeout")))])
+    node = ToolNode([tool(at_most_once(app, key=by_order)(unanswered_refund(bank, "timeout")))])
     builder = StateGraph(MessagesState).set_entry_point("tools")
     builder.add_node("tools", node.with_fallbacks([RunnableLambda(report)], exception_key="error"))
     graph = builder.compile(InMemorySaver())
 
     invoke(graph, request(7))
-    assert "was refused" in invoke(graph, request(7))["messages"][-1].content
+    assert "uncertain" in invoke(graph, request(7))["messages"][-1].content
     assert bank.read_text().split() == ["re_7"]
 
     (record,) = app.journal.effects()
@@ -357,44 +356,16 @@ def test_new_call_is_refused_after_a_fallback_has_hidden_an_unknown_outcome(
     assert bank.read_text().split() == ["re_7", "re_8"]
 
 
-def test_running_call_does_not_block_a_call_from_another_message(app: App) -> None:
-    has_started, may_end = threading.Event(), threading.Event()
+def test_own_node_may_invoke_the_tool(app: App, bank: Path, fatal_refund: Any) -> None:
+    refund = tool(at_most_once(app, key=by_order)(fatal_refund))
 
-    @tool
-    @at_most_once(app)
-    def refund(order: int) -> str:
-        """Refund an order."""
-        if order == 7:
-            has_started.set()
-            may_end.wait(60)
-        return f"re_{order}"
+    def call_tool(state: MessagesState) -> Any:
+        message: Any = state["messages"][-1]
+        return {"messages": [refund.invoke(message.tool_calls[0])]}
 
-    first = threading.Thread(target=invoke, args=(tools_only(refund), request(7)))
-    first.start()
-    try:
-        has_started.wait(60)
-        assert invoke(tools_only(refund), request(8))["messages"][-1].content == "re_8"
-    finally:
-        may_end.set()
-        first.join()
-
-
-def test_missing_durability_does_not_reach_the_model(app: App, fatal_refund: Any) -> None:
-    graph = insisting_graph(tool(at_most_once(app)(fatal_refund)), handle_tool_errors=True)
-    with pytest.raises(RuntimeError, match='durability="sync"'):
-        graph.invoke(PROMPT, THREAD)
-
-
-def test_own_node_has_to_use_a_tool_node(app: App, fatal_refund: Any) -> None:
-    refund = tool(at_most_once(app)(fatal_refund))
-
-    def run(node: Any) -> Any:
-        builder = StateGraph(MessagesState).add_node("tools", node).set_entry_point("tools")
-        return invoke(builder.compile(InMemorySaver()), request(7))["messages"][-1].content
-
-    with pytest.raises(RuntimeError, match=r"use ToolNode\(tools\).invoke\(state\)"):
-        run(lambda state: {"messages": [refund.invoke(state["messages"][-1].tool_calls[0])]})
-    assert run(lambda state: ToolNode([refund]).invoke({"messages": state["messages"]})) == "re_7"
+    graph = StateGraph(MessagesState).add_node("tools", call_tool).set_entry_point("tools").compile(InMemorySaver())
+    assert [invoke(graph, request(7))["messages"][-1].content for _ in range(2)] == ["re_7"] * 2
+    assert bank.read_text().split() == ["re_7"]
 
 
 def envelope_that_creates(directory: Path) -> dict[str, Any]:
@@ -424,7 +395,7 @@ def test_answer_that_looks_like_an_envelope_is_not_executed(
 def test_stored_envelope_is_not_executed(app: App, tmp_path: Path, source: str) -> None:
     answer = envelope_that_creates(tmp_path / "executed")
 
-    @at_most_once(app, key=lambda order: order)
+    @at_most_once(app, key=by_order)
     def refund(order: int) -> Any:
         raise TimeoutError
 
@@ -449,11 +420,11 @@ class Order:
 
 
 def test_only_declared_classes_are_constructed(app: App) -> None:
-    @at_most_once(app, key=lambda order: order)
+    @at_most_once(app, key=by_order)
     def declared(order: int) -> Annotated[Command, Order]:
         return Command(update={"order": Order(Status.REFUNDED)})
 
-    @at_most_once(app, key=lambda order: order)
+    @at_most_once(app, key=by_order)
     def undeclared(order: int) -> Command:
         return Command(update={"order": Order(Status.REFUNDED)})
 
@@ -465,7 +436,7 @@ def test_only_declared_classes_are_constructed(app: App) -> None:
 def test_tool_exception_that_replaces_an_error_is_final_only_if_that_is_declared(
     app: App, permanent: Any, raised: type[Exception]
 ) -> None:
-    @at_most_once(app, key=lambda order: order, permanent=permanent)
+    @at_most_once(app, key=by_order, permanent=permanent)
     def refund(order: int) -> str:
         raise ToolException("try again") from httpx.ReadTimeout("no answer")
 
@@ -474,7 +445,7 @@ def test_tool_exception_that_replaces_an_error_is_final_only_if_that_is_declared
 
 
 def test_tool_exception_after_a_successful_request_stops_the_graph(app: App) -> None:
-    @at_most_once(app, key=lambda order: order)
+    @at_most_once(app, key=by_order)
     def refund(order: int) -> str:
         with httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200))) as client:
             http.send(client, client.build_request("POST", "https://example.org"))
@@ -487,12 +458,12 @@ def test_tool_exception_after_a_successful_request_stops_the_graph(app: App) -> 
 def test_generator_is_refused(app: App) -> None:
     with pytest.raises(TypeError, match="generator"):
 
-        @at_most_once(app)
+        @at_most_once(app, key=by_order)
         def refund(order: int) -> Any:
             yield "refunded"
 
 
 def test_plain_function_is_recorded_in_an_async_graph(app: App, bank: Path, fatal_refund: Any) -> None:
-    graph = tools_only(tool(at_most_once(app)(fatal_refund)))
+    graph = tools_only(tool(at_most_once(app, key=by_order)(fatal_refund)))
     invoke(graph, request(7), is_async=True)
     assert (travel_back(graph).content, bank.read_text().split()) == ("re_7", ["re_7"])
