@@ -276,7 +276,7 @@ class AsyncJournal(JournalBase):
         Each item is a `Committed`, with the event in its `operation` field. `stream` selects the events that were
         appended under that name. To continue an earlier read, pass the `position` of its last item as `after`.
 
-        This is the async form of `Journal.read`, which has the details.
+        This is the async form of `Journal.read`, which has the details. It checks `after` when the iteration starts.
         """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
         return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
@@ -288,12 +288,12 @@ class AsyncJournal(JournalBase):
         you handled. `stream` selects the events that were appended under that name. The iteration ends when this
         journal is closed.
 
-        This is the async form of `Journal.follow`, which has the details. Cancelling a wait for the next item ends the
-        iteration.
+        This is the async form of `Journal.follow`, which has the details. It checks `after` when the iteration starts.
+        Cancelling a wait for the next item ends the iteration.
         """
         stream, after = log_reading.check_range(stream, after)
-        check = self._check_if_local(partial(log_reading.check_readable, stream=stream, cursor=after))
-        return self._follow(stream, after, check)
+        self._handle.check()
+        return self._follow(stream, after)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> AsyncIterator[values.LogEntry]:
         """Yield every record in the journal as a `LogEntry`, oldest first, for debugging or export.
@@ -302,7 +302,7 @@ class AsyncJournal(JournalBase):
         and corrupt records. To continue an earlier call, pass the `position` of its last entry as `after`. `limit` is
         the maximum number of entries.
 
-        This is the async form of `Journal.log`, which has the details.
+        This is the async form of `Journal.log`, which has the details. It checks `after` when the iteration starts.
         """
         pages = entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
@@ -865,7 +865,7 @@ class AsyncJournal(JournalBase):
         return self._handle.read_async(function, is_long=True)
 
     def _iterate(self, pages: Iterator[list[T]], check: _Check | None = None) -> AsyncIterator[T]:
-        check = self._check_if_local(check)
+        self._handle.check()
 
         async def items() -> AsyncIterator[T]:
             if check is not None:
@@ -876,23 +876,14 @@ class AsyncJournal(JournalBase):
 
         return items()
 
-    async def _follow(self, stream: str | None, after: int, check: _Check | None) -> AsyncIterator[values.Committed]:
+    async def _follow(self, stream: str | None, after: int) -> AsyncIterator[values.Committed]:
         with self._handle.until_closed():
-            if check is not None:
-                await self._read(check)
+            await self._read(partial(log_reading.check_readable, stream=stream, cursor=after))
             while True:
                 page = await self._run(log_reading.next_operations(self._ctx, self._handle.hooks, stream, after))
                 for committed in page:
                     yield committed
                 after = page[-1].position
-
-    def _check_if_local(self, check: _Check | None) -> _Check | None:
-        """Run an iterator's check of its cursor now, or return the check if it would block the event loop."""
-        self._handle.check()
-        if check is None or self._store.is_remote:
-            return check
-        self._handle.read(check)
-        return None
 
 
 class _Journal(Journal):

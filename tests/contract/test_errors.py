@@ -163,7 +163,6 @@ def test_error_has_its_values_as_attributes(j: Journal, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", RAISE)
-@pytest.mark.cursor_checked_at_call
 def test_message_names_the_values_and_the_next_step(j: Journal, name: str) -> None:
     message = str(raised(j, name))
 
@@ -183,7 +182,6 @@ def test_effect_errors_carry_the_record(j: Journal, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", RAISE)
-@pytest.mark.cursor_checked_at_call
 def test_error_survives_pickling(j: Journal, name: str) -> None:
     error = raised(j, name)
 

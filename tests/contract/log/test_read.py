@@ -1,6 +1,7 @@
 """Tests for `read`, `log`, `streams`, `sequence` and `head`."""
 
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 import pytest
@@ -71,12 +72,16 @@ def test_limit_below_one_is_rejected(j: Journal, limit: int) -> None:
 
 
 @pytest.mark.parametrize("after", [-1, 7, 1_000_000])
-@pytest.mark.cursor_checked_at_call
-def test_out_of_range_cursor_raises_before_iteration(j: Journal, after: int) -> None:
+def test_out_of_range_cursor_raises_before_the_first_item(j: Journal, facade: Any, after: int) -> None:
     fill(j)
 
-    with pytest.raises(InvalidCursorError) as caught:
-        j.read(after=after)
+    if facade.is_async:
+        items = j.read(after=after)
+        with pytest.raises(InvalidCursorError) as caught:
+            next(items)
+    else:
+        with pytest.raises(InvalidCursorError) as caught:
+            j.read(after=after)
 
     assert (caught.value.cursor, caught.value.head) == (after, 6)
 
@@ -163,7 +168,6 @@ def test_undecodable_operation_error_has_position(open_journal: Callable[..., Jo
         today.recover(0, intents=lambda _: [])
 
 
-@pytest.mark.cursor_checked_at_call
 def test_log_returns_every_record(j: Journal) -> None:
     fill(j)
     j.step("quote", lambda: 1)
@@ -185,7 +189,7 @@ def test_log_returns_every_record(j: Journal) -> None:
     assert [entry.fields["operation"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
     assert list(j.log(after=3, limit=2)) == found[3:5]
     with pytest.raises(InvalidCursorError):
-        j.log(after=9)
+        next(j.log(after=9))
 
 
 def test_sequence_survives_compaction_and_restarts_after_reset(j: Journal) -> None:
