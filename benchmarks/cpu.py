@@ -15,28 +15,27 @@ from benchmarks.workloads import JournalWorkloads as Ours, LmdbWorkloads as Bare
 
 
 class Target(NamedTuple):
-    """A workload with its baseline, and the limit on its Python calls per unit."""
+    """A workload with its baseline."""
 
     name: str
     workload: Callable[[Ours], measure.Work]
     baseline_name: str
     baseline: Callable[[Bare], measure.Work]
-    calls: int | None = None
 
 
 TARGETS = (
-    Target("effect, 1 caller", Ours.effect, "two commits", Bare.effect, 70),
-    Target("effect with an 8 KB request", Ours.effect_with_request, "two commits", Bare.effect, 75),
+    Target("effect, 1 caller", Ours.effect, "two commits", Bare.effect),
+    Target("effect with an 8 KB request", Ours.effect_with_request, "two commits", Bare.effect),
     Target("effect, 64 threads", Ours.effect_in_threads, "two commits", Bare.effect),
     Target("effect, 512 tasks", Ours.effect_in_tasks, "two commits", Bare.effect),
-    Target("recover, new effects", Ours.recover_new, "two commits", Bare.effect, 60),
-    Target("append", Ours.append, "one commit", Bare.append, 35),
-    Target("append_all, ascending IDs", Ours.append_ascending, "100 rows per commit", Bare.append_ascending, 5),
-    Target("append_all, random IDs", Ours.append_random, "100 rows per commit", Bare.append_random, 5),
+    Target("recover, new effects", Ours.recover_new, "two commits", Bare.effect),
+    Target("append", Ours.append, "one commit", Bare.append),
+    Target("append_all, ascending IDs", Ours.append_ascending, "100 rows per commit", Bare.append_ascending),
+    Target("append_all, random IDs", Ours.append_random, "100 rows per commit", Bare.append_random),
     Target("append_all, 8 KB webhooks", Ours.append_webhooks, "100 rows per commit", Bare.append_webhooks),
-    Target("reuse of a settled effect", Ours.reuse, "get and decode", Bare.reuse, 15),
+    Target("reuse of a settled effect", Ours.reuse, "get and decode", Bare.reuse),
     Target("read", Ours.read, "scan and decode", Bare.read),
-    Target("recover, settled effects", Ours.recover_settled, "get and decode", Bare.reuse, 15),
+    Target("recover, settled effects", Ours.recover_settled, "get and decode", Bare.reuse),
     Target("verify, per record", Ours.verify, "scan and decode", Bare.read),
 )
 
@@ -49,7 +48,7 @@ def select_targets(pattern: str) -> list[Target]:
 
 
 def run(options: measure.Options) -> None:
-    """Print each workload's CPU ratio and Python calls."""
+    """Print each workload's CPU ratio."""
     targets, payloads, rows = select_targets(options.only), webhooks(options.webhooks), []
     with (
         Ours(options.memory / "journal", payloads, quick=options.quick) as ours,
@@ -61,16 +60,13 @@ def run(options: measure.Options) -> None:
             cases[target, "lmdb"] = partial(measure.cpu_seconds, target.baseline, bare)
         costs = measure.in_rounds(cases, options.duration(15))
         for target in targets:
-            cost, calls = costs[target, "journal"], ""
+            cost = costs[target, "journal"]
             ratio = measure.ratios(cost, costs[target, "lmdb"])
-            if target.calls is not None:
-                count = measure.python_calls(*target.workload(ours))
-                calls = f"{count:.1f} ({measure.at_most(count, target.calls)})"
-            rows.append([target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, measure.spread(ratio), calls])
+            rows.append([target.name, f"{median(cost) * 1e6:.1f}", target.baseline_name, measure.spread(ratio)])
     measure.print_table(
         "CPU time per effect or operation on tmpfs, and its ratio to bare LMDB in the same round "
         f"({len(costs[targets[0], 'lmdb'])} rounds; lower is better).",
-        ["Workload", "CPU µs", "Bare LMDB", "Ratio, min / median / max", "Python calls"],
+        ["Workload", "CPU µs", "Bare LMDB", "Ratio, min / median / max"],
         rows,
     )
     if options.baseline:

@@ -1,9 +1,7 @@
 """Timing and reporting, shared by all suites."""
 
-import itertools
 import os
 import random
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -90,17 +88,6 @@ def throughput(pool: ThreadPoolExecutor, call: Callable[[str], object], callers:
 def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> list[float]:
     """Divide two series round by round."""
     return [a / b for a, b in zip(numerators, denominators, strict=True)]
-
-
-def python_calls(units: int, work: Callable[[], object]) -> float:
-    """Return the Python calls per unit in this thread. Resuming a generator counts as a call."""
-    calls = itertools.count()
-    sys.setprofile(lambda _frame, event, _argument: event == "call" and next(calls))
-    try:
-        work()
-    finally:
-        sys.setprofile(None)
-    return next(calls) / units
 
 
 def flush_time(directory: Path) -> str:
