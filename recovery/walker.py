@@ -105,7 +105,6 @@ class Walker(abc.ABC):
         yield from self.begin()
         window, planned = self.window, self._planned
         position = window.cursor
-        stop: _Stop | BaseException | None
         try:
             while not window.halts:
                 if window.running and window.is_full():
@@ -125,13 +124,7 @@ class Walker(abc.ABC):
                     if self._is_concurrent:
                         yield from self.spawn(self._run(operation), operation)
                         continue
-                    try:  # This inlines `_run`, because every request resumes each level of `yield from`.
-                        stop = yield from self._settle_effects(operation)
-                    except BaseException as failure:  # noqa: BLE001 - raised by `window.result`
-                        stop = failure
-                    operation.is_settled = stop is None
-                    if stop is not None:
-                        yield from self._stop(operation, stop)
+                    yield from self._run(operation)
                 window.end(position, operation.outcomes, operation.is_settled)
                 if self._progress is not None:
                     yield from self._report(position)

@@ -25,8 +25,6 @@ _INTEGER_PART: Final = b"\x10"
 _STRING_PART: Final = b"\x20"
 _LENGTH_BIAS: Final = 0x8000
 _INTEGER_LIMIT: Final = 10**KEY_BYTES_MAX
-_SMALL_INTEGERS: Final[dict[int, bytes]] = {}
-"""The precomputed encodings of small integers in tuple keys, such as epochs and loop indexes."""
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=str).encode
 
 
@@ -37,47 +35,35 @@ def encode_key(key: object) -> bytes:
         TypeError: The key or one of its parts has an unsupported type.
         ValueError: The key is empty, is too long or contains a lone surrogate.
     """
-    # Every effect encodes its key, so the common cases make no further Python calls.
+    if isinstance(key, UUID):
+        key = str(key)
+    if isinstance(key, str):
+        return _STRING + check_name(key, "key", KEY_BYTES_MAX).encode()
+    if not isinstance(key, tuple):
+        raise TypeError(f"key must be a str, a UUID or a tuple of str, int and UUID, not {type(key).__name__}")
+    if not key:
+        raise ValueError("key must not be empty")
     try:
-        if isinstance(key, str):
-            encoded = key.encode()
-            if not 0 < len(encoded) <= KEY_BYTES_MAX:
-                check_name(key, "key", KEY_BYTES_MAX)
-            return _STRING + encoded
-        if not isinstance(key, tuple):
-            if isinstance(key, UUID):
-                return _STRING + str(key).encode()
-            raise TypeError(f"key must be a str, a UUID or a tuple of str, int and UUID, not {type(key).__name__}")
-        if not key:
-            raise ValueError("key must not be empty")
-        chunks = [_TUPLE]
-        for part in key:
-            if isinstance(part, str):
-                text = part.encode().replace(b"\x00", b"\x00\xff") if "\x00" in part else part.encode()
-                chunks += _STRING_PART, text, b"\x00"
-            elif type(part) is int and part in _SMALL_INTEGERS:
-                chunks.append(_SMALL_INTEGERS[part])
-            elif isinstance(part, int) and type(part) is not bool:
-                if abs(part) >= _INTEGER_LIMIT:
-                    raise ValueError(f"integer key part is too long: the limit is {KEY_BYTES_MAX} digits")
-                size = (part.bit_length() + 7) // 8
-                length, magnitude = (size, part) if part >= 0 else (-size, part + 256**size - 1)
-                chunks += _INTEGER_PART, (_LENGTH_BIAS + length).to_bytes(2), magnitude.to_bytes(size)
-            elif isinstance(part, UUID):
-                chunks += _STRING_PART, str(part).encode(), b"\x00"
-            else:
-                raise TypeError(
-                    f"key part must be a str, an int or a UUID, not {type(part).__name__}; convert it to one"
-                )
+        encoded = _TUPLE + b"".join(map(_encode_part, key))
     except UnicodeEncodeError as error:
         raise ValueError(f"key contains a lone surrogate: {reprlib.repr(error.object)}") from None
-    encoded = b"".join(chunks)
     if len(encoded) > KEY_BYTES_MAX:  # a shorter key cannot exceed either limit
         _check_tuple_size(key)
     return encoded
 
 
-_SMALL_INTEGERS.update({number: encode_key((number,))[1:] for number in range(64)})
+def _encode_part(part: object) -> bytes:
+    if isinstance(part, UUID):
+        part = str(part)
+    if isinstance(part, str):
+        return _STRING_PART + part.encode().replace(b"\x00", b"\x00\xff") + b"\x00"
+    if not isinstance(part, int) or type(part) is bool:
+        raise TypeError(f"key part must be a str, an int or a UUID, not {type(part).__name__}; convert it to one")
+    if abs(part) >= _INTEGER_LIMIT:
+        raise ValueError(f"integer key part is too long: the limit is {KEY_BYTES_MAX} digits")
+    size = (part.bit_length() + 7) // 8
+    length, magnitude = (size, part) if part >= 0 else (-size, part + 256**size - 1)
+    return _INTEGER_PART + (_LENGTH_BIAS + length).to_bytes(2) + magnitude.to_bytes(size)
 
 
 def _check_tuple_size(key: tuple[object, ...]) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
-from hashlib import sha256
 from itertools import islice
 from typing import Any, Final
 
@@ -112,7 +111,7 @@ class Verifier(ABC):
                     yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
             else:
                 # Hashing the stored bytes keeps old digests valid when a record type gains a field.
-                expected = sha256(link + _store.pack_u64(position) + body).digest()[: _store.DIGEST_BYTES]
+                expected = _store.digest(link + _store.pack_u64(position) + body)
                 if (previous := _store.superseded(position, record)) and live.pop(previous, None) is None:
                     self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in self._keys_at(previous)])
                 if kind is _records.ResetRecord:

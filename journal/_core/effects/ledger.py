@@ -7,7 +7,6 @@ package, a `state` is the index row of the last event, or `None` if the key has 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from hashlib import sha256
 from typing import Any, Final
 
 import msgspec
@@ -146,7 +145,7 @@ def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     """Return an effect's row keys in the tables `(EFFECTS, PRUNED, OPEN)`. At most one of these rows exists."""
     name = encoded_key if len(encoded_key) <= _store.NAME_BYTES_MAX else _store.shorten(encoded_key)
     closed = _store.EFFECTS + name
-    return closed, _store.PRUNED + sha256(closed).digest()[: _store.DIGEST_BYTES], _store.OPEN + name
+    return closed, _store.PRUNED + _store.digest(closed), _store.OPEN + name
 
 
 def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:

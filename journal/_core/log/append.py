@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from hashlib import sha256
 from typing import Any, Final
 
 import msgspec
@@ -77,8 +76,7 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     store returns a `Conflict` with the current epoch and the existing operations, and the rest are written again.
     """
     stream = check_stream(stream)
-    if type(actor) is not str or actor:
-        actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
+    actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     if expected is not None:
         check_int(expected, "expected", 0)
     if replica is not None:
@@ -95,12 +93,9 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     while new:
         at, number = ctx.now(), epoch.number
         guards, records = {_store.EPOCHS + stream.encode(): epoch.position}, []
-        prefix = _store.identity_key(stream, number, "")
         for op_id, (payload, _) in new.items():
-            key = prefix + op_id.encode()
-            guards[key if len(key) <= _store.NAME_BYTES_MAX else _store.identity_key(stream, number, op_id)] = 0
-            payload_hash = sha256(payload).digest()[: _store.DIGEST_BYTES]  # `digest`, inlined for speed
-            records.append(OperationRecord(stream, number, op_id, actor, at, payload_hash, payload))
+            guards[_store.identity_key(stream, number, op_id)] = 0
+            records.append(OperationRecord(stream, number, op_id, actor, at, _store.digest(payload), payload))
         if expected is None and replica is None and not hooks.run_on_append:
             write = _store.Write(guards, records)
             reply: Any = (yield from commit(write, records)) if commit else (yield write)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from hashlib import sha256
 from typing import Any, Final
 from zlib import crc32
 
 import lmdb
 import msgspec
 from msgspec import Raw
+from msgspec.structs import replace
 
 from journal import _store
 from journal._records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
@@ -91,7 +91,7 @@ class Batch(msgspec.Struct):
         self._flush(snapshot)
 
     def _stage(self, write: _store.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> _store.Receipt:
-        """Encode and buffer a write for `_flush`. For speed, this inlines `chain` and the functions of `format`."""
+        """Encode and buffer a write for `_flush`."""
         changes, position, link, records = self._changes, self.head, self.link, write.records
         first, head = position + 1, position + len(records)
         for key, content in write.rows:
@@ -100,7 +100,7 @@ class Batch(msgspec.Struct):
                 self.large.append(len(changes[key]))
         log = self._log
         first_sequence = sequence = 0
-        name = first_place = identity_prefix = b""
+        name = first_place = b""
         for record in records:
             position += 1
             place = _store.pack_u64(position)
@@ -108,38 +108,35 @@ class Batch(msgspec.Struct):
                 stream, epoch, op_id = record.stream, record.epoch, record.op_id
                 actor, at, payload_hash = record.actor, record.at, record.payload_hash
                 if not sequence:
-                    name, first_place, identity_prefix = stream.encode(), place, _store.identity_key(stream, epoch, "")
+                    name, first_place = stream.encode(), place
                     key = _store.STREAMS + name
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                     first_sequence = sequence + 1
                 sequence += 1
-                chained = _store.pack_u64(sequence) + _store.encode((stream, epoch, op_id, actor, at, payload_hash))
+                link = _store.chain(link, position, replace(record, sequence=sequence))
                 body = lmdb_format.encode_json(
                     (stream, sequence, position, op_id, actor, at, Raw(record.payload), False, epoch)
                 )
                 body += payload_hash
-                key = identity_prefix + op_id.encode()
-                if len(key) > _store.NAME_BYTES_MAX:
-                    key = _store.identity_key(stream, epoch, op_id)
-                changes[key] = place + lmdb_format.pack_crc(crc32(key + place))
+                key = _store.identity_key(stream, epoch, op_id)
+                changes[key] = lmdb_format.with_checksum(key, place)
                 if position == head or type(records[position - first + 1]) is not OperationRecord:
                     key, content = _store.STREAMS + name, place + _store.pack_u64(sequence)
-                    changes[key] = content + lmdb_format.pack_crc(crc32(key + content))
-                    key = lmdb_format.RANGES + len(name).to_bytes() + name + place
-                    changes[key] = first_place + lmdb_format.pack_crc(crc32(key + first_place))
+                    changes[key] = lmdb_format.with_checksum(key, content)
+                    key = lmdb_format.range_prefix(stream) + place
+                    changes[key] = lmdb_format.with_checksum(key, first_place)
             else:
-                chained = body = _store.encode(record)
+                link = _store.chain(link, position, record)
+                body = _store.encode(record)
                 if position == head or getattr(records[position - first + 1], "previous", 0) != PRECEDING:
                     for key in _store.index_keys(record):
-                        changes[key] = place + lmdb_format.pack_crc(crc32(key + place))
+                        changes[key] = lmdb_format.with_checksum(key, place)
                 if type(record) is ResetRecord:
                     key = _store.STREAMS + record.stream.encode()
                     changes[key] = lmdb_format.with_checksum(key, place + _store.pack_u64(0))
-            link = sha256(link + place + chained).digest()[: _store.DIGEST_BYTES]
-            key = _store.pack_u64(lmdb_format.LOG_BASE + position)
-            body += link
-            body += lmdb_format.pack_crc(crc32(key + body))
+            key = lmdb_format.log_key(position)
+            body = lmdb_format.with_checksum(key, body + link)
             log.append((key, body))
             if len(body) > _LARGE_BYTES:
                 self.large.append(len(body))
