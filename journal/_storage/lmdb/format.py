@@ -1,7 +1,7 @@
 """Keys, framing and checksums of format 5, which `docs/internals/format.md` describes.
 
 Every value ends with the little-endian CRC-32 of its key and content. The CRC of a whole valid row is therefore the
-constant `VALID`, and checking a row needs no slicing. Loops on the hot paths inline the small functions below.
+constant `VALID`, and checking a row needs no slicing.
 """
 
 from __future__ import annotations

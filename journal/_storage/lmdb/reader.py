@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
-from zlib import crc32
 
 import msgspec
 
@@ -50,7 +49,7 @@ class Snapshot(msgspec.Struct):
         cursor = self.txn.cursor()
         head = -1
         for corrupt, (key, value) in enumerate(cursor.iterprev()):
-            if crc32(value, crc32(key)) == lmdb_format.VALID:
+            if lmdb_format.is_valid(key, value):
                 head = corrupt + (lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE if key >= lmdb_format.LOG else -1)
                 if head >= 0 and not corrupt:
                     return head, value[lmdb_format.LINK]
@@ -68,15 +67,11 @@ class Snapshot(msgspec.Struct):
     def peek(self, key: bytes) -> _store.Row | None:
         """Return an index row, or `None` if it is absent or corrupt. Use `get` to distinguish the two."""
         value = self.txn.get(key)
-        if value is None or crc32(key + value) != lmdb_format.VALID:
+        if value is None or not lmdb_format.is_valid(key, value):
             return None
         place = lmdb_format.LOG + value[1:8]
         data = self.txn.get(place, b"")
-        if (
-            crc32(place + data) == lmdb_format.VALID
-            and data[0] != lmdb_format.OPERATION_MARK
-            and key[0] in _RECORD_TABLES
-        ):
+        if lmdb_format.is_valid(place, data) and data[0] != lmdb_format.OPERATION_MARK and key[0] in _RECORD_TABLES:
             try:
                 record = lmdb_format.decode_body(data[lmdb_format.BODY])
             except lmdb_format.DECODE_ERRORS:
@@ -164,13 +159,13 @@ class Snapshot(msgspec.Struct):
                 continue
             cursor.set_range(key)
             gap_end, value = cursor.item()
-            if crc32(gap_end + value) == lmdb_format.VALID:
+            if lmdb_format.is_valid(gap_end, value):
                 if gap_end == key:
                     found[key] = value
                     continue
                 cursor.prev()
                 before, value = cursor.item()
-                if before < key < gap_end and crc32(before + value) == lmdb_format.VALID:
+                if before < key < gap_end and lmdb_format.is_valid(before, value):
                     continue
             gap_end = b""
             for _, value in self.rows(key, key + b"\x00", 1):
@@ -194,7 +189,7 @@ class Snapshot(msgspec.Struct):
                 continue
             place = lmdb_format.LOG + value[1:8]
             data, record = get(place, b""), None
-            if crc32(place + data) != lmdb_format.VALID:
+            if not lmdb_format.is_valid(place, data):
                 data = self.log_value(position)
             elif data[0] != lmdb_format.OPERATION_MARK:
                 try:  # noqa: SIM105 - `suppress` costs two calls per row
@@ -253,7 +248,7 @@ class Snapshot(msgspec.Struct):
         before, following, size = b"", lmdb_format.LOG_END, 0
         for item in cursor.iternext():
             key, value = item
-            if crc32(value, crc32(key)) != lmdb_format.VALID:
+            if not lmdb_format.is_valid(key, value):
                 if self._move(cursor, lmdb_format.original_key(key, value)):
                     return self.rows(start, end, limit)
                 corrupt.append(item)
@@ -288,7 +283,7 @@ class Snapshot(msgspec.Struct):
         has_row = cursor.prev() if cursor.set_range(start) else cursor.last()
         while has_row:
             key, value = cursor.item()
-            if crc32(value, crc32(key)) == lmdb_format.VALID:
+            if lmdb_format.is_valid(key, value):
                 if key < start:
                     return has_overshot
                 has_overshot = True
@@ -318,7 +313,7 @@ class Snapshot(msgspec.Struct):
             for key, value in zip(
                 lmdb_format.log_keys(after + 1, SCAN_ROWS), cursor.iternext(keys=False), strict=False
             ):
-                if crc32(key + value) != lmdb_format.VALID:
+                if not lmdb_format.is_valid(key, value):
                     break  # the checked path below continues with this record
                 last = key
                 if value[0] == lmdb_format.OPERATION_MARK:
@@ -362,7 +357,7 @@ class Snapshot(msgspec.Struct):
                         return _store.OperationPage(operations, after, False)
                     place = _store.pack_u64(lmdb_format.LOG_BASE + position)
                     value = get(place, b"")
-                    if crc32(value, crc32(place)) != lmdb_format.VALID:
+                    if not lmdb_format.is_valid(place, value):
                         value = self.log_value(position)
                     if value[0] != lmdb_format.OPERATION_MARK:
                         if operations:

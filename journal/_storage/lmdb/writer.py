@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any, Final
-from zlib import crc32
 
 import lmdb
 import msgspec
@@ -162,7 +161,7 @@ class Batch(msgspec.Struct):
                 after, after_value = cursor.item()
                 cursor.prev()
                 before, before_value = cursor.item()
-                is_intact = crc32(before + before_value) == lmdb_format.VALID == crc32(after + after_value)
+                is_intact = lmdb_format.is_valid(before, before_value) and lmdb_format.is_valid(after, after_value)
                 if after != key and not (is_intact and before < key < after):
                     snapshot.search([key])  # raises unless the corrupt row belongs to another table
                 txn.put(key, value)
