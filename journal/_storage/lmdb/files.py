@@ -34,7 +34,7 @@ _NEARLY_FULL_BYTES: Final = 4 * 1024 * 1024
 
 _LMDB_MAGIC: Final = 0xBEEFC0DE
 _PAGE_SIZES: Final = frozenset(1 << bits for bits in range(9, 17))
-_META: Final = struct.Struct("<16xII8xQI36xQ48xQQ")
+_META: Final = struct.Struct("<16xII8xQI36xQ40xQQQ")
 
 
 class Meta(NamedTuple):
@@ -45,6 +45,7 @@ class Meta(NamedTuple):
     map_bytes: int
     page_bytes: int
     free_root: int
+    main_root: int
     last_page: int
     txn_id: int
 

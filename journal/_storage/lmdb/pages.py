@@ -1,4 +1,4 @@
-"""Reads LMDB 0.9's pages in plain Python, to check them and to list the free ones.
+"""Checks LMDB 0.9's pages without opening the file in LMDB, and lists the free ones.
 
 LMDB trusts its pages, and a corrupt one can kill the process. The records of a suspect file are therefore verified in a
 subprocess, and a crash of that subprocess is reported as a `Finding`.
@@ -13,7 +13,7 @@ import struct
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Any, BinaryIO, Final
+from typing import Final
 
 import lmdb.verify
 import msgspec
@@ -31,13 +31,24 @@ _BYTES_PER_SECOND_MIN: Final = 100_000
 """The file size divided by this rate is added to the timeout. Normal verification is over 100 times faster."""
 _META_ATTEMPTS: Final = 20
 """How often to try reading the meta pages, which a commit by another process can change during the read."""
+_VERIFY_ATTEMPTS: Final = 3
+"""The binding's verifier reads the file's size before the meta pages. A commit in between can cause a false finding."""
 
 _HEADER: Final = struct.Struct("<10xHH2x")  # MDB_page: flags, end of the node offsets
 _NODE: Final = struct.Struct("<IHH")  # MDB_node: size and flags (in a branch, the child's number), key size
 _U64: Final = struct.Struct("<Q")
+_NO_PAGE: Final = 2**64 - 1
 _BRANCH: Final = 1
 _OVERFLOW: Final = 1
-_PARSE_ERRORS: Final = (lmdb.verify.VerifyError, struct.error, ArithmeticError, LookupError, ValueError, RecursionError)
+_PARSE_ERRORS: Final = (
+    lmdb.verify.VerifyError,
+    UnsupportedFormatError,
+    struct.error,
+    ArithmeticError,
+    LookupError,
+    ValueError,
+    RecursionError,
+)
 _MAIN: Final = (
     "import sys; sys.path[:] = sys.argv[2:]; from journal._storage.lmdb.verify_main import main; main(sys.argv[1])"
 )
@@ -121,60 +132,43 @@ def check_data_file(path: str) -> None:
 
 def check_pages(path: str) -> list[Finding]:
     """Check the pages of the latest commit. If there may be writers, hold a read transaction to prevent page reuse."""
-    with open(path, "rb", buffering=0) as file:
-        # The public function takes a path, and would read the meta pages and the size at different commits.
-        verifier_class: Any = lmdb.verify._Verifier  # noqa: SLF001 - see above
-        verifier = verifier_class(_PinnedFile(file), os.fstat(file.fileno()).st_size)
+    problems: list[str] = []
+    for _ in range(_VERIFY_ATTEMPTS):
         try:
-            problems = verifier.verify() or list(_check_branch_keys(verifier))
+            metas = files.read_metas(path)
+            problems = lmdb.verify.verify(path, subdir=False) or _check_branch_keys(path, metas)
+            if not problems or files.read_metas(path) == metas:
+                break
         except _PARSE_ERRORS as error:
             problems = [f"{type(error).__name__}: {error}"]
     return [Finding("file", None, problem) for problem in problems]
 
 
-class _PinnedFile:
-    """A file reader that caches LMDB's meta pages, so that it keeps showing one commit while other processes write."""
-
-    def __init__(self, file: BinaryIO) -> None:
-        self._descriptor = file.fileno()
-        self._offset = 0
-        self._start = b""
-        for _ in range(_META_ATTEMPTS):
-            previous, self._start = self._start, _platform.read_at(self._descriptor, 2 * 65_536, 0)
-            if previous == self._start:
-                break
-
-    def seek(self, offset: int) -> None:
-        self._offset = offset
-
-    def read(self, count: int) -> bytes:
-        if self._offset + count <= len(self._start):
-            return self._start[self._offset : self._offset + count]
-        return _platform.read_at(self._descriptor, count, self._offset)
-
-
-def _check_branch_keys(verifier: Any) -> Iterator[str]:
+def _check_branch_keys(path: str, metas: list[files.Meta]) -> list[str]:
     """Compare the keys of branch pages with their children, which the binding's verifier omits."""
-    main = verifier.meta.main
-    stack: list[tuple[int, bytes, bytes | None]] = [(main.root, b"", None)] if main.depth else []
-    while stack:
-        number, low, high = stack.pop()
-        page = verifier.read_page(number)
-        is_branch, offsets = _parse_page(page)
-        if is_branch:
-            nodes = [_parse_node(page, offset) for offset in offsets]
-            keys = [low, *(key for _, key in nodes[1:])]  # the first child has no key
-            stack += zip((child for child, _ in nodes), keys, [*keys[1:], high], strict=True)
-        else:
-            keys = [_parse_node(page, offset)[1] for offset in (*offsets[:1], *offsets[-1:])]
-        if keys and (keys[0] < low or (high is not None and keys[-1] >= high)):
-            yield f"page {number} has keys outside the range that its parent page assigns to it"
+    meta = max(metas, key=lambda meta: meta.txn_id)
+    stack: list[tuple[int, bytes, bytes | None]] = [(meta.main_root, b"", None)]
+    with open(path, "rb", buffering=0) as file:
+        while stack and meta.main_root != _NO_PAGE:
+            number, low, high = stack.pop()
+            page = _platform.read_at(file.fileno(), meta.page_bytes, number * meta.page_bytes)
+            is_branch, offsets = _parse_page(page)
+            if is_branch:
+                nodes = [_parse_node(page, offset) for offset in offsets]
+                keys = [low, *(key for _, key in nodes[1:])]  # the first child has no key
+                stack += zip((child for child, _ in nodes), keys, [*keys[1:], high], strict=True)
+            else:
+                keys = [_parse_node(page, offset)[1] for offset in (*offsets[:1], *offsets[-1:])]
+            if keys and (keys[0] < low or (high is not None and keys[-1] >= high)):
+                return [f"page {number} has keys outside the range that its parent page assigns to it"]
+    return []
 
 
 def free_pages(path: str) -> list[tuple[int, Sequence[int]]]:
     """Return `(transaction ID, numbers of the pages it freed)` pairs, oldest first. The caller holds the writer lock.
 
-    The binding does not expose the free list. If the list is corrupt, only its readable start is returned.
+    The binding does not expose the free list. Its page counts are not enough, because a large outcome needs consecutive
+    pages. If the list is corrupt, only its readable start is returned.
     """
     meta = max(files.read_metas(path), key=lambda meta: meta.txn_id)
     found: list[tuple[int, Sequence[int]]] = []
