@@ -1,7 +1,7 @@
 """Checks the log against its hash chain, and the indexes against the log, for any durable store.
 
 One sequential scan adds up the hashes of the index rows that the log implies, and another subtracts those of the actual
-rows. Rows are looked up only to locate a difference. All reads must see the same state.
+rows. All reads must see the same state.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ FINDINGS_MAX: Final = 10_000
 """Verification stops after this many findings, because they are kept in memory until its read transaction ends."""
 PAGE_ROWS: Final = 2_048
 """Large enough that a page usually holds both the intent and the outcome of an effect, which saves a lookup."""
-WRONG_ROW: Final = "its index row is missing or wrong"
 
 
 class Verifier(ABC):
@@ -31,10 +30,7 @@ class Verifier(ABC):
     Attributes:
         balance: The sum of `hash(key + content)` over the expected index rows that have not been found yet.
         position: The last position that was checked.
-        unexplained: The finding to report if `balance` is not 0, but no wrong row can be identified.
     """
-
-    unexplained = Finding("log", None, "the indexes do not match the log")
 
     def __init__(self, first_link: bytes) -> None:
         self.balance = 0
@@ -55,10 +51,6 @@ class Verifier(ABC):
         """Return each row's 8-byte position followed by its value, without validation, or `b""` if it is absent."""
 
     @abstractmethod
-    def index_rows(self, table: bytes) -> Iterator[_store.Row]:
-        """Yield the rows of an index table."""
-
-    @abstractmethod
     def check_rows(self) -> Iterable[Finding]:
         """Subtract every index row from `balance`, and report the corrupt rows of any table."""
 
@@ -68,18 +60,16 @@ class Verifier(ABC):
 
     def _run_checks(self) -> Iterator[Finding]:
         is_valid = True
-        for check in (self._check_log, self.check_rows, self.locate_mismatch):
+        for check in (self._check_log, self.check_rows):
             try:
-                # A corrupt row always upsets the balance, and has been reported already.
-                if check != self.locate_mismatch or (is_valid and self.balance):
-                    for finding in check():
-                        is_valid = False
-                        yield finding
+                for finding in check():
+                    is_valid = False
+                    yield finding
             except CorruptRecordError as error:
                 is_valid = False
                 yield Finding("file", error.position, error.reason)
-        if is_valid and self.balance:
-            yield self.unexplained
+        if is_valid and self.balance:  # A corrupt row always upsets the balance, and has been reported already.
+            yield Finding("indexes", None, "the indexes do not match the log")
 
     def _check_log(self) -> Iterator[Finding]:
         for page in self.log_pages():
@@ -129,41 +119,6 @@ class Verifier(ABC):
             if content[:8] <= _store.pack_u64(position):  # otherwise a later page accounts for the row
                 self.balance += hash(key + _store.pack_u64(position) + _store.pack_u64(sequence))
         self._link, self.position = link, last
-
-    def locate_mismatch(self) -> Iterator[Finding]:
-        """Find the index rows that differ from a valid log."""
-        unindexed: dict[int, list[bytes]] = {}  # entries are removed when a later record supersedes them
-        for page in self.log_pages():
-            for position, record, _, _ in page:
-                previous = _store.superseded(position, record)
-                missing = unindexed.pop(previous, ())
-                for key in self._keys_at(previous):
-                    if key not in missing:
-                        yield Finding(
-                            _store.INDEX_TABLES[key[:1]], previous, "it is superseded, but still has an index row"
-                        )
-                if keys := self._missing_keys(position, record):
-                    unindexed[position] = keys
-        for position, keys in unindexed.items():
-            yield from (Finding(_store.INDEX_TABLES[key[:1]], position, WRONG_ROW) for key in keys)
-        for table, name in _store.INDEX_TABLES.items():
-            for row in self.index_rows(table):
-                if row.problem is not None:
-                    yield Finding("log" if row.problem == _store.MISSING else name, row.position, row.problem)
-                elif table == _store.STREAMS:
-                    stream = getattr(self.record_at(max(row.position, 1)), "stream", "")
-                    if stream.encode() != row.key[1:]:
-                        yield Finding(name, row.position, "it is not a record of the stream that points to it")
-
-    def _missing_keys(self, position: int, record: _records.LogRecord) -> list[bytes]:
-        """Return the keys of the index rows that should point to the record at `position`, but do not."""
-        keys, place = list(_store.index_keys(record)), _store.pack_u64(position)
-        keys = [key for key, content in zip(keys, self.contents(keys), strict=True) if content[:8] != place]
-        if isinstance(record, _records.OperationRecord | _records.ResetRecord):
-            (content,) = self.contents([_store.STREAMS + record.stream.encode()])
-            if content[:8] <= place and content != place + _store.pack_u64(getattr(record, "sequence", 0)):
-                keys.append(_store.STREAMS)
-        return keys
 
     def _keys_at(self, position: int) -> tuple[bytes, ...]:
         record = self.record_at(position) if position > 0 else None

@@ -11,7 +11,7 @@ import msgspec
 from journal import _records, _store
 from journal._storage.lmdb import format as lmdb_format
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.verify import PAGE_ROWS, WRONG_ROW, LogItem, Verifier
+from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -38,10 +38,6 @@ def require_valid(read: Read) -> None:
 
 
 class _Verifier(Verifier):
-    unexplained = Finding(
-        lmdb_format.TABLES[lmdb_format.RANGES], None, "the stream index has entries that the log does not have"
-    )
-
     def __init__(self, read: Read) -> None:
         super().__init__(read(first_link))
         self._read = read
@@ -54,11 +50,6 @@ class _Verifier(Verifier):
 
     def contents(self, keys: list[bytes]) -> Any:
         return self._read(lambda snapshot: [snapshot.txn.get(key, b"")[:-4] for key in keys])
-
-    def index_rows(self, table: bytes) -> Iterator[_store.Row]:
-        for rows in row_pages(self._read, table, _store.prefix_end(table)):
-            for item in rows:
-                yield from self._read(Snapshot.load, [item])
 
     def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
         self.balance += sum(
@@ -79,6 +70,9 @@ class _Verifier(Verifier):
                 yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
                 if table in _store.INDEX_TABLES:
                     self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
+                    # If the log has lost its end, `rebuild` would forget those records, so this is not a wrong index.
+                    places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
+                    yield from [Finding("log", place, _store.MISSING) for place in places if place > self.position]
                 elif table in _store.DATA_TABLES:
                     invalid = [key for key, value in rows if value and not is_decodable(key, value)]
                     yield from [Finding(name, None, "a row cannot be decoded") for _ in invalid]
@@ -95,13 +89,6 @@ class _Verifier(Verifier):
                 for key, value in self._read(Snapshot.rows, _store.prefix_end(table), end, 1):
                     if value:
                         yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
-
-    def locate_mismatch(self) -> Iterator[Finding]:
-        yield from super().locate_mismatch()
-        for page in self.log_pages():
-            for position, stream in _operations(page):
-                if self._read(Snapshot.last_operation, stream, position) != position:
-                    yield Finding(lmdb_format.TABLES[lmdb_format.RANGES], position, WRONG_ROW)
 
 
 def _operations(page: list[LogItem]) -> list[tuple[int, str]]:

@@ -85,10 +85,9 @@ class SnapshotVerifier(Verifier):
         found = {key: pack_u64(position) + (value or b"") for key, position, value, *_ in rows}
         return [found.get(key, b"") for key in keys]
 
-    def index_rows(self, table: bytes) -> Iterator[Row]:
-        return scan_all(self._snapshot, table)
-
     def check_rows(self) -> Iterable[Finding]:
         for table in INDEX_TABLES:
-            self.balance -= sum(hash(row.key + pack_u64(row.position) + row.value) for row in self.index_rows(table))
+            self.balance -= sum(
+                hash(row.key + pack_u64(row.position) + row.value) for row in scan_all(self._snapshot, table)
+            )
         return ()

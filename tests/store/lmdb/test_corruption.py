@@ -129,12 +129,12 @@ def test_corrupt_stream_index_never_skips_operations(golden: Path, open_store: O
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["missing", "wrong position", "checksum"])
-def test_bad_index_row_is_located_and_rebuilt(golden: Path, open_store: OpenStore, fault: str) -> None:
+def test_bad_index_row_is_found_and_rebuilt(golden: Path, open_store: OpenStore, fault: str) -> None:
     original = read_rows(golden)
     for key in index_rows(golden):
         value = {"missing": None, "wrong position": with_checksum(key, pack_u64(7)), "checksum": b"garbage"}[fault]
         write_rows(golden, {key: value})
-        assert TABLES[key[:1]] in dict(findings(open_store))
+        assert {"checksum": TABLES[key[:1]]}.get(fault, "indexes") in dict(findings(open_store))
         with contextlib.closing(open_store()) as store:
             with pytest.raises(CorruptRecordError):
                 store.vacuum()
@@ -143,7 +143,8 @@ def test_bad_index_row_is_located_and_rebuilt(golden: Path, open_store: OpenStor
 
 
 @pytest.mark.parametrize(
-    "key, expected", [(OPEN + b"\x01open", ("open", 9)), (STEPS + b"x", ("steps", 9)), (b"\x90", ("unknown", None))]
+    "key, expected",
+    [(OPEN + b"\x01open", ("indexes", None)), (STEPS + b"x", ("indexes", None)), (b"\x90", ("unknown", None))],
 )
 def test_stale_or_extra_row_is_found(golden: Path, open_store: OpenStore, key: bytes, expected: Any) -> None:
     write_rows(golden, {key: with_checksum(key, pack_u64(9))})

@@ -496,10 +496,10 @@ def test_server_computes_the_same_chain_as_other_stores(open_journal: Open, post
         ("UPDATE log SET phase = 'failed' WHERE position = 2", "log", 2),
         ("UPDATE log SET sequence = 9 WHERE position = 3", "log", 3),
         ("DELETE FROM log WHERE position = 1", "log", 1),
-        ("DELETE FROM map WHERE position = 2", "effects", 2),
+        ("DELETE FROM map WHERE position = 2", "indexes", None),
     ],
 )
-def test_verify_locates_a_change(open_journal: Open, postgres_url: str, change: str, table: str, position: int) -> None:
+def test_verify_finds_a_change(open_journal: Open, postgres_url: str, change: str, table: str, position: int | None) -> None:
     accept(j := open_journal(), "k")
     j.append("s", 1, op_id="1")
 
