@@ -307,11 +307,10 @@ def _lock_holders(kind: str, access: str, file: str) -> list[int]:
 
 
 class Mount(NamedTuple):
-    """A file system. `is_readonly` is false if only this mount of it is read-only."""
+    """A file system."""
 
     device: str = ""
     kind: str = ""
-    is_readonly: bool = False
     is_network: bool = False
 
 
@@ -324,31 +323,30 @@ def mount_of(path: str) -> Mount:
         return Mount(kind="smb", is_network=True) if is_share else Mount()
     else:
         longest, found = 0, Mount()
-        for point, device, kind, options in _mounts():
+        for point, device, kind in _mounts():
             if real.startswith(point.rstrip("/") + "/") and len(point) >= longest:
                 longest = len(point)
-                found = Mount(device, kind, options[:2] == "ro", kind.startswith(_NETWORK_FILESYSTEMS))
+                found = Mount(device, kind, kind.startswith(_NETWORK_FILESYSTEMS))
         return found
 
 
-def _mounts() -> list[tuple[str, str, str, str]]:
-    """Return the mount point, device, type and options of each file system."""
+def _mounts() -> list[tuple[str, str, str]]:
+    """Return the mount point, device and type of each file system."""
     if sys.platform == "darwin":
-        # The options are omitted because /Users appears to be on the read-only system volume.
-        return [(mount.mountpoint, "", mount.fstype, "") for mount in psutil.disk_partitions(all=True)]
+        return [(mount.mountpoint, "", mount.fstype) for mount in psutil.disk_partitions(all=True)]
     else:
         return _parse_mounts(_read_proc("self/mountinfo"))
 
 
 @lru_cache(1)  # Opening a journal reads the table three times, and it rarely changes.
-def _parse_mounts(table: str) -> list[tuple[str, str, str, str]]:
+def _parse_mounts(table: str) -> list[tuple[str, str, str]]:
     mounts = []
     for line in table.split("\n")[:-1]:
         fields, _, rest = line.partition(" - ")
         _, _, device, _, point, *_ = fields.split(" ")
         major, minor = map(int, device.split(":"))
-        kind, *_, options = rest.split()
-        mounts.append((point.replace("\\040", " "), f"{major:02x}:{minor:02x}", kind, options))
+        kind = rest.split()[0]
+        mounts.append((point.replace("\\040", " "), f"{major:02x}:{minor:02x}", kind))
     return mounts
 
 

@@ -20,7 +20,7 @@ import lmdb
 
 from journal import _platform
 from journal._limits import MAP_BYTES_MIN
-from journal._storage.lmdb import files, fork, guarded, locks, owners
+from journal._storage.lmdb import files, fork, guarded, locks
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import CLOSED, Row
 from journal.errors import (
@@ -298,7 +298,6 @@ class SharedEnvironment(Environment):
         self._open_data_file()
         descriptors[files.DATA_FILE] = _platform.open_file(self.path, os.O_RDONLY if self.readonly else os.O_RDWR)
         locks.bind_to_lock_file(directory, descriptors[files.DATA_FILE])
-        self._is_registered = os.access(self._lock_path, os.W_OK)
         self._directory_stamp: object = None
         self._identities = {self.path: self.identity}
         if not self.readonly:
@@ -313,6 +312,7 @@ class SharedEnvironment(Environment):
     def _open_lock_files(self) -> None:
         directory, descriptors = self.directory, self.descriptors
         if self.readonly:
+            files.check_reader_access(directory)
             # On overlayfs the first writer gets a copy of the file, which earlier readers never see. Force that copy.
             with _platform.ignore_system_errors():
                 os.close(_platform.open_file(self.path, os.O_RDWR))
@@ -321,35 +321,24 @@ class SharedEnvironment(Environment):
                     os.path.join(directory, files.OWNERS_FILE), os.O_RDONLY
                 )
         else:
-            try:
-                for name in (files.OWNERS_FILE, files.WRITER_LOCK_FILE):
-                    descriptors[name] = files.open_lock_file(directory, name)
-            except OSError as error:
-                if error.errno != errno.EROFS:
-                    raise
-                message = "the journal is on a read-only file system; open it with readonly=True"
-                raise OSError(errno.EROFS, message, directory) from error
+            for name in (files.OWNERS_FILE, files.WRITER_LOCK_FILE):
+                descriptors[name] = files.open_lock_file(directory, name)
         if files.OWNERS_FILE in descriptors:
             locks.share_handle_lock(directory, descriptors[files.OWNERS_FILE])
 
     def _open_data_file(self) -> None:
-        directory, lock = self.directory, True
+        directory = self.directory
         if pid := _platform.first_byte_holder(self._lock_path, _platform.EXCLUSIVE):
             # LMDB would wait for this process without a timeout.
             raise JournalBusyError(directory, pid, f"{files.LMDB_LOCK_FILE} is being initialized")
+        # LMDB creates the file sparse, and writing to a mapped hole on a full disk raises SIGBUS.
+        _platform.create_zeroed_file(self._lock_path, locks.READER_SLOT.size * (READERS_MAX + 2), like=self.path)
         try:
-            # LMDB creates the file sparse, and writing to a mapped hole on a full disk raises SIGBUS.
-            _platform.create_zeroed_file(self._lock_path, locks.READER_SLOT.size * (READERS_MAX + 2), like=self.path)
-        except OSError as error:
-            if error.errno is None or (not self.readonly and error.errno in _platform.NO_SPACE):
-                raise
-            lock = not self.readonly
-        try:
-            self._open_lmdb(directory, lock=lock)
+            self._open_lmdb(directory, lock=True)
         except (lmdb.InvalidError, lmdb.CorruptedError, lmdb.VersionMismatchError) as error:
             raise files.unsupported(directory, f"a corrupt data file ({error})") from error
         except (lmdb.ReadonlyError, PermissionError) as error:
-            message = f"cannot open the journal's files ({error}); readers also need write access to lock.mdb"
+            message = f"cannot open the journal's files ({error})"
             raise PermissionError(errno.EACCES, message, directory) from error
         except lmdb.Error as error:
             if files.error_code(error) != errno.EAGAIN:
@@ -418,21 +407,4 @@ class SharedEnvironment(Environment):
     def run_readonly(self, body: Callable[..., T], *arguments: Any) -> T:
         """Act like `run` for a read-only handle, after checking that the data file was not replaced."""
         self.check_files()
-        if not self._is_registered and os.access(self._lock_path, os.W_OK):
-            self.reopen()
-        if self._is_registered:
-            return self.run(body, *arguments)
-        # Writers do not know of a reader without a slot in the lock file, and would reuse the pages that it reads.
-        metas = files.read_metas(self.path)
-        self._check_no_writer(metas)
-        try:
-            return self.run(body, *arguments)
-        finally:
-            self._check_no_writer(metas)
-
-    def _check_no_writer(self, metas: list[files.Meta]) -> None:
-        has_writer = owners.any_alive(self.directory) and not _platform.mount_of(self.directory).is_readonly
-        if has_writer or files.read_metas(self.path) != metas:
-            reason = f"it is open for writing, so readers need write access to {files.LMDB_LOCK_FILE}"
-            advice = "mount it writable and pass readonly=True, or read a backup"
-            raise JournalBusyError(self.directory, None, reason, advice)
+        return self.run(body, *arguments)

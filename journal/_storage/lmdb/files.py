@@ -7,6 +7,7 @@ checked with plain reads first.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import stat
 import struct
@@ -66,6 +67,19 @@ def read_metas(path: str) -> list[Meta]:
             metas.append(meta)
             file.seek(meta.page_bytes)
     return metas
+
+
+def check_reader_access(directory: str) -> None:
+    """Raise `PermissionError` if this process cannot register as a reader in LMDB's lock file.
+
+    On a read-only mount, LMDB would read without registering, and a writer elsewhere would reuse the pages being read.
+    """
+    path = os.path.join(directory, LMDB_LOCK_FILE)
+    if not os.path.exists(path):
+        path = directory
+    if not os.access(path, os.W_OK):
+        message = f"readers also need write access to {LMDB_LOCK_FILE}; grant it, or restore a copy elsewhere"
+        raise PermissionError(errno.EACCES, message, directory)
 
 
 def unsupported(directory: str, found: str) -> UnsupportedFormatError:

@@ -7,7 +7,6 @@ dies. docs/production/platforms.md describes the problems that they solve.
 from __future__ import annotations
 
 import contextlib
-import errno
 import mmap
 import os
 import struct
@@ -32,14 +31,10 @@ _TXN_ID_WORD: Final = 5
 
 def open_shared(directory: str, **options: Any) -> Any:
     """Call `lmdb.open`, and wrap the environment if this platform requires it."""
-    try:
-        if _platform.LMDB_USES_SEMAPHORES:
-            return _SemaphoreEnvironment(directory, options)
-        if _platform.MAP_SETS_FILE_SIZE:
-            return _FileSizedEnvironment(directory, options)
-    except OSError as error:
-        if error.errno != errno.EROFS:  # LMDB reads from a read-only file system without locks
-            raise
+    if _platform.LMDB_USES_SEMAPHORES:
+        return _SemaphoreEnvironment(directory, options)
+    if _platform.MAP_SETS_FILE_SIZE:
+        return _FileSizedEnvironment(directory, options)
     return lmdb.open(directory, **options)
 
 

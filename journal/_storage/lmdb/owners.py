@@ -11,7 +11,6 @@ import os
 
 from journal import _platform
 from journal._records import OwnerRow
-from journal._storage.lmdb.files import OWNERS_FILE
 from journal._storage.lmdb.format import OWNERS, with_checksum
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import decode_row, encode, pack_u64, scan_all
@@ -56,10 +55,3 @@ def is_alive(descriptor: int, owner: int, process: OwnerRow | None) -> bool:
     if (process.boot, process.namespace) != _platform.process_scope():
         return has_lock
     return _platform.process_start(process.pid) in (None, process.started)
-
-
-def any_alive(directory: str) -> bool:
-    """Return whether any process has the journal open for writing."""
-    with contextlib.suppress(FileNotFoundError), open(os.path.join(directory, OWNERS_FILE), "rb", buffering=0) as file:
-        return _platform.is_locked(file.fileno(), 1, 0)
-    return False

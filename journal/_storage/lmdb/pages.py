@@ -20,7 +20,7 @@ import msgspec
 
 from journal import _platform
 from journal._storage.lmdb import files
-from journal.errors import JournalBusyError, UnsupportedFormatError
+from journal.errors import JournalBusyError, JournalFullError, UnsupportedFormatError
 from journal.values import Finding
 
 STARTED: Final = "journal verify: started"
@@ -59,11 +59,17 @@ def verify_directory(directory: str) -> Iterator[Finding]:
 
     Raises:
         FileNotFoundError: The directory has no data file.
+        PermissionError: The lock file is not writable.
+        JournalFullError: The lock file is missing, and the disk is full.
         UnsupportedFormatError: The data file is not a regular file, or has to be migrated first.
         JournalBusyError: Another process kept the journal from being opened, usually during a vacuum.
         ChildProcessError: The subprocess could not be started.
     """
     files.check_regular_file(directory)
+    # The subprocess would report these as corruption.
+    files.check_reader_access(directory)
+    if files.LMDB_LOCK_FILE not in os.listdir(directory) and files.is_disk_full(directory):
+        raise JournalFullError(directory, f"there is no space to create {files.LMDB_LOCK_FILE}")
     lines, ending = _run_verifier(directory)
     findings, last_message = [], ""
     for line in lines:
@@ -136,7 +142,8 @@ def check_pages(path: str) -> list[Finding]:
     for _ in range(_VERIFY_ATTEMPTS):
         try:
             metas = files.read_metas(path)
-            problems = lmdb.verify.verify(path, subdir=False) or _check_branch_keys(path, metas)
+            problems = lmdb.verify.verify(path, subdir=False)  # type: ignore[no-untyped-call]  # it has no annotations
+            problems = problems or _check_branch_keys(path, metas)
             if not problems or files.read_metas(path) == metas:
                 break
         except _PARSE_ERRORS as error:

@@ -145,10 +145,10 @@ def create(path: pathlib.Path) -> None:
 
 
 @pytest.mark.parametrize("was_open", [True, False])
-def test_readonly_file_system_allows_reads_and_rejects_writes(
-    processes: Processes, disk: pathlib.Path, was_open: bool
+def test_readonly_file_system_is_rejected_but_can_be_restored_from(
+    processes: Processes, disk: pathlib.Path, outside: pathlib.Path, was_open: bool
 ) -> None:
-    """Reading works with or without a lock file and changes no file."""
+    """This holds with or without a lock file, and no file changes."""
     path = disk / "journal"
     processes.run(create, path)
     if not was_open:
@@ -158,7 +158,10 @@ def test_readonly_file_system_allows_reads_and_rejects_writes(
 
     raised = processes.run(write_to_readonly, path)
 
-    assert raised == ["opened with ['1']", "JournalReadonlyError", "OSError"]
+    assert raised == ["PermissionError", "OSError"]
+    with pytest.raises(PermissionError):
+        journal.verify(path)
+    assert journal.restore(path, outside / "copy") == 1
     assert {file.name: file.read_bytes() for file in path.iterdir()} == before
 
 
@@ -180,20 +183,10 @@ def test_reader_on_readonly_mount_is_rejected_while_a_writer_is_open(
         mount("-o", "remount,ro,bind", str(readonly_mount))
         service = processes.start(serve, path)
         assert service.receive() == 1
-        with pytest.raises(journal.JournalBusyError):
+        with pytest.raises(PermissionError, match="write access"):
             journal.open(readonly_mount / "journal", readonly=True, wait_timeout=0.1)
         service.send("end")
         service.wait()
-
-        with journal.open(readonly_mount / "journal", readonly=True) as j:
-            assert [c.op_id for c in j.read()] == ["1"]
-            service = processes.start(serve, path)
-            service.receive()
-            with pytest.raises(journal.JournalBusyError):
-                list(j.read())
-            service.send("end")
-            service.wait()
-            assert j.head() == 1
     finally:
         subprocess.run(["umount", "-l", str(readonly_mount)], check=True, capture_output=True)
 
@@ -243,16 +236,18 @@ def test_new_reader_slots_work_on_a_full_disk(processes: Processes, disk: pathli
     assert processes.run(read_by_many, path, 500) == 1
 
 
-def test_backup_on_a_full_disk_is_readable(processes: Processes, disk: pathlib.Path) -> None:
-    """There is no space to create a lock file, so only opening it for writing fails."""
+def test_backup_on_a_full_disk_opens_once_there_is_space(processes: Processes, disk: pathlib.Path) -> None:
+    """There is no space to create a lock file, which must not be reported as corruption."""
     path = disk / "journal"
     with journal.open(path) as j:
         j.append("s", 1, op_id="1")
         j.backup(disk / "backup")
     fill(disk)
 
-    assert processes.run(inspect_journal, disk / "backup", readonly=True) == ([("s", "1")], {}, [])
-    assert processes.run(verify, disk / "backup") == []
+    with pytest.raises(JournalFullError):
+        journal.open(disk / "backup", readonly=True)
+    with pytest.raises(JournalFullError):
+        journal.verify(disk / "backup")
     with pytest.raises(JournalFullError):
         journal.open(disk / "backup")
 

@@ -23,7 +23,6 @@ from journal._storage.lmdb import (
     backup,
     environment,
     files,
-    owners,
     store as store_module,
     vacuum,
 )
@@ -208,7 +207,8 @@ def test_interrupted_open_vacuum_or_close_leaves_no_lock(open_store: OpenStore, 
             store.close()
         if store:
             store.close()
-        assert not owners.any_alive(str(path))
+        with (path / files.OWNERS_FILE).open("rb") as file:
+            assert not _platform.is_locked(file.fileno(), 1, 0)
         with contextlib.closing(open_store()) as store:
             assert commit(store, Write(rows=[(CURSORS + b"a", None)]), timeout=0) == [Receipt]
         assert names(path) == JOURNAL_FILES

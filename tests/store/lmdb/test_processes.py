@@ -163,20 +163,12 @@ def test_hard_linked_data_file_is_rejected_while_in_use(store: LmdbStore, path: 
     in_child(open_link)
 
 
-@needs_fork
-def test_reader_without_a_lock_file_registers_once_a_writer_creates_it(
+def test_reader_that_cannot_create_the_lock_file_is_rejected(
     golden: Path, open_store: OpenStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(_platform, "create_zeroed_file", raising(OSError(errno.EACCES, "denied")))
-        store = open_store(readonly=True)
-    head = store.head()
-    with (golden / files.OWNERS_FILE).open("w") as file, pytest.raises(JournalBusyError):
-        owners.claim(file.fileno())
-        store.head()
-    in_child(lambda: commit(open_store(), step("a")))
-    assert store.head() == head + 1
-    assert store._environment.lmdb.flags()["lock"]
+    monkeypatch.setattr(_platform, "create_zeroed_file", raising(OSError(errno.EACCES, "denied")))
+    with pytest.raises(PermissionError):
+        open_store(readonly=True)
 
 
 def test_lingering_owner_is_alive_but_does_not_block_vacuum(

@@ -499,7 +499,9 @@ def test_server_computes_the_same_chain_as_other_stores(open_journal: Open, post
         ("DELETE FROM map WHERE position = 2", "indexes", None),
     ],
 )
-def test_verify_finds_a_change(open_journal: Open, postgres_url: str, change: str, table: str, position: int | None) -> None:
+def test_verify_finds_a_change(
+    open_journal: Open, postgres_url: str, change: str, table: str, position: int | None
+) -> None:
     accept(j := open_journal(), "k")
     j.append("s", 1, op_id="1")
 
