@@ -298,8 +298,8 @@ class Reader(Protocol):
     def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
         """Return the next operations of one stream, or of all streams.
 
-        The page ends before a corrupt operation. If that comes first, raise `CorruptRecordError` with its position and
-        stream. Other corrupt records are skipped.
+        The page ends before a corrupt operation. If that comes first, raise `CorruptRecordError` with its position. In
+        a read of all streams, any corrupt record may be an operation.
         """
 
     def last_operation(self, stream: str, through: int) -> int:
@@ -528,5 +528,5 @@ def checked(rows: Iterable[Row]) -> Iterator[Row]:
 
 
 def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
-    """Yield a range of rows without the corrupt ones, so that a corrupt job does not stop the others."""
-    return (row for row in scan_range(reader, start, end, page) if row.problem is None)
+    """Act like `scan_range`, but raise `CorruptRecordError` at a corrupt row."""
+    return checked(scan_range(reader, start, end, page))

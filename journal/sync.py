@@ -637,11 +637,10 @@ class Journal(JournalBase):
         Use it to see what is left to do after a crash. Uncertain effects are not included. With `prefix`, only keys
         that start with that string or with that tuple's elements are listed.
 
-        The cost grows with the number of unfinished effects, and not with the size of the journal. An effect whose
-        record is corrupt is listed with the `reason` "corrupt".
+        The cost grows with the number of unfinished effects, and not with the size of the journal.
 
         Raises:
-            CorruptRecordError: The key of a corrupt effect cannot be read.
+            CorruptRecordError: The record of an unfinished effect is corrupt.
         """
         return list(self._iterate(effect_reading.unfinished_pages(self._store, prefix)))
 
@@ -661,7 +660,7 @@ class Journal(JournalBase):
 
         Raises:
             ValueError: `phase` is unknown.
-            CorruptRecordError: A corrupt record was skipped. This is raised after all others were yielded.
+            CorruptRecordError: An effect's record is corrupt.
         """
         return self._iterate(effect_reading.effect_pages(self._store, phase, prefix, after, limit))
 

@@ -69,11 +69,8 @@ def effects(
                 count += 1
                 common.print_json(record)
         else:
-            rows: list[tuple[object, ...]] = []
-            try:
-                rows.extend(map(_format_row, records))
-            finally:  # Print the readable effects before reporting a corrupt one.
-                common.print_rows(rows, _COLUMNS)
+            rows = list(map(_format_row, records))
+            common.print_rows(rows, _COLUMNS)
             count = len(rows)
     category = "unfinished" if unfinished else "uncertain" if uncertain else ""
     if count and category and not as_json and sys.stderr.isatty():
@@ -143,7 +140,7 @@ def _format_row(record: EffectRecord) -> tuple[object, ...]:
         _truncate(common.format_key(record.key)),
         record.phase,
         record.attempts,
-        common.format_time(record.last_at) if record.last_at else None,  # A corrupt record has no time.
+        common.format_time(record.last_at),
         record.via,
         record.reason and _truncate(record.reason),
         record.position,

@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 import typer
 
-from journal import CorruptRecordError
 from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_rows
 
 _STREAM_COLUMNS = ("stream", "epoch", "floor")
@@ -43,17 +42,9 @@ def stats(
 def streams(path: JournalPath, as_json: AsJson = False) -> None:
     """Run `journal stats --streams`."""
     with open_journal(path) as j:
-        rows = []
-        problem: CorruptRecordError | None = None
-        for name in j.streams():
-            try:
-                rows.append((name, j.epoch(name), int(j.floor(name))))
-            except CorruptRecordError as error:
-                problem = problem or error
+        rows = [(name, j.epoch(name), int(j.floor(name))) for name in j.streams()]
         if as_json:
             for stream in rows:
                 print_json(dict(zip(_STREAM_COLUMNS, stream, strict=True)))
         else:
             print_rows(((format_key(name), *fields) for name, *fields in rows), _STREAM_COLUMNS)
-        if problem is not None:  # Report corruption after printing the readable streams.
-            raise problem

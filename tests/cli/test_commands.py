@@ -37,21 +37,18 @@ def test_log_prints_operations_as_json(tmp_path: Path) -> None:
     assert "op_id=order-1" in line
 
 
-def test_effects_lists_valid_rows_before_reporting_corruption(path: Path) -> None:
+def test_effects_reports_corruption(path: Path) -> None:
     data = (path / "data.mdb").read_bytes()
     (path / "data.mdb").write_bytes(data.replace(b"ZeroDivisionError", b"?" * 17))
 
-    for options in ((), ("--json",)):
+    for options in ((), ("--json",), ("--unfinished",)):
         found = run("effects", path, *options)
         assert found.exit_code == 2
-        assert "message-1" in found.stdout or "accepted" in found.stdout
         assert "'charge'" in found.stderr
-    (record,) = run_json("effects", path, "--unfinished")
-    assert (record["key"], record["position"], record["reason"]) == ("charge", 6, "corrupt")
-    assert "1970" not in run("effects", path, "--unfinished").stdout
+    assert [entry["position"] for entry in run_json("log", path) if entry["kind"] == "corrupt"] == [6, 8]
 
 
-def test_streams_lists_valid_rows_before_reporting_corruption(path: Path) -> None:
+def test_streams_reports_corruption(path: Path) -> None:
     with journal.open(path) as j:
         j.append("payments", 1, op_id="1")
         j.reset("payments")  # Creates its row. A missing row next to a corrupt one would be reported too.
@@ -61,7 +58,6 @@ def test_streams_lists_valid_rows_before_reporting_corruption(path: Path) -> Non
     found = run("stats", path, "--streams")
 
     assert found.exit_code == 2
-    assert "payments" in found.stdout
     assert found.stderr.startswith("journal: ")
 
 

@@ -409,10 +409,9 @@ def test_recovery_settles_operations_before_corrupt_one(corrupt_at_11: Journal, 
     assert corrupt_at_11.recover(11, intents=intents, concurrency=concurrency) == 20
 
 
-def test_effects_yields_valid_records_before_raising(corrupt_journal: Journal) -> None:
-    found, error = read_until_error(corrupt_journal.effects())
+def test_effects_raises_at_a_corrupt_effect(corrupt_journal: Journal) -> None:
+    _, error = read_until_error(corrupt_journal.effects())
 
-    assert [record.key for record in found] == ["fine", "open"]
     assert (error.key, error.position) == ("bad", 5)
     assert [record.key for record in corrupt_journal.effects(phase="accepted", after="bad")] == ["fine"]
 
@@ -421,19 +420,14 @@ def test_paging_past_corrupt_effect_raises(corrupt_journal: Journal) -> None:
     assert [record.key for record in corrupt_journal.effects(after="bad-open", limit=1)] == ["fine"]
     found, error = read_until_error(corrupt_journal.effects(after="bad", limit=1))
 
-    assert ([record.key for record in found], error.key) == (["fine"], "bad-open")
+    assert (found, error.key) == ([], "bad-open")
 
 
-def test_unfinished_includes_corrupt_effect(corrupt_journal: Journal) -> None:
-    bad, fine = corrupt_journal.unfinished()
-
-    assert (bad.key, bad.phase, bad.reason) == ("bad-open", "intent", "corrupt")
-    assert bad.error
-    assert (bad.guarantee, bad.attempts, bad.first_at, bad.last_at, bad.proof, bad.owner) == ("", 0, 0, 0, None, "")
+def test_unfinished_raises_at_a_corrupt_effect(corrupt_journal: Journal) -> None:
     with pytest.raises(CorruptRecordError) as caught:
-        corrupt_journal.record("bad-open")
-    assert caught.value.position == bad.position
-    assert (fine.key, fine.reason) == ("open", "run-failed")
+        corrupt_journal.unfinished()
+
+    assert caught.value.key == "bad-open"
 
 
 def test_unfinished_raises_if_corrupt_effect_key_is_unreadable(open_journal: Open, path: Path) -> None:
@@ -451,7 +445,7 @@ def test_unfinished_raises_if_corrupt_effect_key_is_unreadable(open_journal: Ope
 
 
 @pytest.mark.slow
-def test_prune_skips_corrupt_effects(open_journal: Open, path: Path) -> None:
+def test_prune_raises_and_keeps_corrupt_effects(open_journal: Open, path: Path) -> None:
     j = open_journal()
     for number in range(300):
         accept(j, f"k-{number:03}", f"PROOF-{number:03}")
@@ -462,14 +456,12 @@ def test_prune_skips_corrupt_effects(open_journal: Open, path: Path) -> None:
     corrupt(path, "ERROR-MARKER-0123456789")
     j = open_journal()
 
-    assert j.prune_effects(settled_before=2**63 - 1) == 299
+    with pytest.raises(CorruptRecordError):
+        j.prune_effects(settled_before=2**63 - 1)
 
     for key in ("k-123", "first"):
         with pytest.raises(CorruptRecordError):
             j.history(key)
-    assert j.prune_effects(settled_before=2**63 - 1) == 0
-    with pytest.raises(journal.EffectPrunedError):
-        j.record("k-122")
 
 
 def test_corrupt_effect_blocks_compaction_unless_overridden(open_journal: Open, path: Path) -> None:

@@ -60,9 +60,9 @@ def read_current_events(
 
 
 def read_late_events(reader: _store.Reader, encoded_key: bytes | None = None) -> list[_store.Row[EffectEntry]]:
-    """Read the `late` events of one key, or of all keys. Corrupt rows are left to `verify`."""
+    """Read the `late` events of one key, or of all keys."""
     prefix = _store.LATE_OUTCOMES if encoded_key is None else _store.LATE_OUTCOMES + _store.digest(encoded_key)
-    return [row for row in _store.scan_all(reader, prefix) if row.problem is None]
+    return list(_store.checked(_store.scan_all(reader, prefix)))
 
 
 def read_events(reader: _store.Reader, state: _store.Row[EffectEntry]) -> list[_store.Row[EffectEntry]]:
@@ -81,43 +81,33 @@ def read_events(reader: _store.Reader, state: _store.Row[EffectEntry]) -> list[_
 def effect_pages(
     reader: _store.Reader, phase: Any, prefix: Any, after: Any, limit: Any
 ) -> Iterator[list[EffectRecord]]:
-    """Iterate over pages of effects in key order. Skip corrupt effects, and raise `CorruptRecordError` at the end."""
+    """Iterate over pages of effects in key order."""
     if not isinstance(phase, str | None) or phase not in _TABLES_BY_PHASE:
         raise ValueError(f"phase must be one of intent, accepted, uncertain, failed, not {phase!r}")
     prefix = b"" if prefix is None else encode_prefix(prefix)
     pages = _scan_effects(reader, _TABLES_BY_PHASE[phase], prefix, b"" if after is None else encode_key(after))
-    return _record_pages(pages, phase, check_limit(limit), list_corrupt=False)
+    return _record_pages(pages, phase, check_limit(limit))
 
 
 def unfinished_pages(reader: _store.Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
-    """Iterate over open and failed effects. A corrupt one is listed with the reason `corrupt` if its key is known."""
+    """Iterate over open and failed effects."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
-    return _record_pages(pages, None, math.inf, list_corrupt=True)
+    return _record_pages(pages, None, math.inf)
 
 
 def _record_pages(
-    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: float, *, list_corrupt: bool
+    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: float
 ) -> Iterator[list[EffectRecord]]:
-    failure = None
     while left and (rows := next(pages, None)) is not None:
         records: list[EffectRecord] = []
         for row in rows:
-            try:
-                found = checked_record(row)
-            except CorruptRecordError as error:
-                if not list_corrupt or error.key is None:
-                    failure = failure or error
-                    continue
-                key, label = decode_key(effect_key_of(row)), "intent" if row.key.startswith(_store.OPEN) else "failed"
-                found = EffectRecord(key, "", label, 0, 0, 0, None, None, "corrupt", error.reason, "", row.position)
+            found = checked_record(row)
             if found is not None and phase in (None, found.phase):
                 records.append(found)
                 if not (left := left - 1):
                     break
         if records:
             yield records
-    if failure is not None:
-        raise failure
 
 
 def checked_record(row: _store.Row[EffectEntry]) -> EffectRecord | None:

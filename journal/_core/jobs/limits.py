@@ -24,7 +24,7 @@ from journal._core.jobs.states import change, supersede
 from journal._core.requests import Context
 from journal._job_keys import LIMITS, Topic
 from journal._records import JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, index_keys
+from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, checked, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
@@ -68,7 +68,7 @@ def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
     prefix = keys.waiters_prefix(Topic.LIMIT + count)
     start = prefix + keys.limit_rank(0, max(since - _END_OF_LINE_NS, 0), b"")
     end = prefix + keys.limit_rank(0, since, b"")
-    return any(row.problem is None for row in reader.scan(start, end, 1))
+    return bool(list(checked(reader.scan(start, end, 1))))
 
 
 class Count:

@@ -154,20 +154,14 @@ class Queue:
                     lane.forget()
         self._workers = workers
 
-    def _read_handlers(self, reader: Reader) -> list[Row[Any] | None] | None:
+    def _read_handlers(self, reader: Reader) -> list[Row[Any] | None]:
         wanted = [keys.ISOLATED]
         for handler in self.handlers.values():
             wanted += (*reading.backlog_keys(handler.name, handler.stream), keys.pause_key("handler", handler.name))
-        try:
-            return reader.get(wanted)
-        except CorruptRecordError:
-            return None
+        return reader.get(wanted)
 
-    def _note_handlers(self, found: list[Row[Any] | None] | None) -> None:
+    def _note_handlers(self, found: list[Row[Any] | None]) -> None:
         self._paused.clear()
-        if found is None:  # A row is corrupt. Let each handler read for itself, so that only one of them fails.
-            self._submitted += {handler.stream for handler in self.handlers.values()}
-            return
         isolated, *rows = found
         self._is_isolating = isolated is not None
         self.blocked.clear()
@@ -316,7 +310,7 @@ class Queue:
             handler = self.handlers[rotation.popleft()]
             try:
                 lanes = yield from self._filled_lanes(handler, excluded, chosen, checked, slots)
-            except CorruptRecordError as error:
+            except CorruptRecordError as error:  # This round must still record how the running jobs have ended.
                 errors.append(error)
                 continue
             if not lanes:

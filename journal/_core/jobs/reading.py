@@ -78,13 +78,9 @@ def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | N
 
 
 def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") -> list[Row[Any]]:
-    """Read up to `limit` valid rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
-    start, end = max(start, prefix), store.prefix_end(prefix)
-    while rows := reader.scan(start, end, limit):
-        if valid := [row for row in rows if row.problem is None]:
-            return type(rows)(valid)
-        start = rows[-1].key + b"\x00"
-    return []
+    """Read up to `limit` rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
+    rows = reader.scan(max(start, prefix), store.prefix_end(prefix), limit)
+    return type(rows)(store.checked(rows))
 
 
 def read_handlers(reader: Reader) -> dict[str, HandlerRow]:

@@ -87,19 +87,15 @@ def _is_malformed(entry: OutboxRow) -> bool:
 def find_malformed(reader: _store.Reader) -> Iterator[Finding]:
     """Yield a `Finding` for each malformed entry, whether it is waiting or has been refused."""
     for table in (_store.OUTBOX, _store.REFUSED):
-        for row in _store.scan_valid(reader, table, _store.prefix_end(table)):
-            if _is_malformed(entry_of(row)):
+        for row in _store.scan_all(reader, table):
+            if row.problem is None and _is_malformed(entry_of(row)):
                 problem = "is malformed; once a worker has refused it, delete it with `journal outbox discard`"
                 yield Finding("outbox", None, f"entry {int.from_bytes(row.key[1:])} {problem}")
 
 
 def first_page(reader: _store.Reader) -> list[_store.Row[None]]:
-    """Read the oldest waiting entries. Corrupt rows are left to `verify`."""
-    return [
-        row
-        for row in reader.scan(_store.OUTBOX, _store.prefix_end(_store.OUTBOX), _store.PAGE_RECORDS)
-        if row.problem is None
-    ]
+    """Read the oldest waiting entries."""
+    return list(_store.checked(reader.scan(_store.OUTBOX, _store.prefix_end(_store.OUTBOX), _store.PAGE_RECORDS)))
 
 
 def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:

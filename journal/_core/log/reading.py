@@ -135,16 +135,7 @@ def _operation_pages(
     start = 0 if stream is None else log_streams.read_epoch(reader, stream).start
     is_last = False
     while left and not is_last:
-        try:
-            page = reader.read_operations(stream, max(after, start), int(min(left, _store.PAGE_RECORDS)))
-        except CorruptRecordError as error:
-            if (
-                not (error.stream and error.position)
-                or error.position > log_streams.read_epoch(reader, error.stream).start
-            ):
-                raise
-            after = error.position  # it belongs to an earlier epoch
-            continue
+        page = reader.read_operations(stream, max(after, start), int(min(left, _store.PAGE_RECORDS)))
         # Epochs are read after the page, so they account for every payload that the page lacks.
         found, failure = schema.decode_page(page.operations), None
         if not found or not _are_current(reader, found):
@@ -157,12 +148,9 @@ def _operation_pages(
 
 
 def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str, log_streams.Epoch]:
-    """Return the current epoch of each operation's stream, by stream name, or `{}` if any epoch row is corrupt."""
+    """Return the current epoch of each operation's stream, by stream name."""
     names = set(map(attrgetter("stream"), operations))
-    try:
-        rows = reader.get([_store.EPOCHS + name.encode() for name in names])
-    except CorruptRecordError:
-        return {}
+    rows = reader.get([_store.EPOCHS + name.encode() for name in names])
     return {
         name: log_streams.epoch_of(row) if row else log_streams.FIRST_EPOCH
         for name, row in zip(names, rows, strict=True)
@@ -172,7 +160,7 @@ def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str
 def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
     """Return whether no operation of a page is affected by a reset or a compaction."""
     epochs = _read_epochs(reader, operations)
-    if not epochs or any(map(attrgetter("repeated"), operations)):
+    if any(map(attrgetter("repeated"), operations)):
         return False
     bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
     if max(bounds.values()) < operations[0].position:
@@ -189,7 +177,7 @@ def _decode_each(
     found: list[Committed] = []
     try:
         for envelope in envelopes:
-            current = epochs.get(envelope.stream) or log_streams.read_epoch(reader, envelope.stream)
+            current = epochs[envelope.stream]
             if envelope.epoch < current.number:
                 continue
             if envelope.position <= current.last_dropped:

@@ -81,8 +81,8 @@ def check_cursor(reader: Reader, stream: str | None, cursor: int) -> int:
     """Act like `check_in_log`, and raise `CompactedCursorError` if an operation after the cursor was compacted."""
     head = check_in_log(reader, cursor)
     if stream is None:
-        # A corrupt row blocks only the reads that reach its stream.
-        epochs = [epoch_of(row) for row in scan_all(reader, EPOCHS) if row.problem is None]
+        rows = scan_all(reader, EPOCHS)
+        epochs = [epoch_of(row) for row in rows]
     else:
         epochs = [read_epoch(reader, stream)]
     if any(cursor < epoch.last_dropped for epoch in epochs):

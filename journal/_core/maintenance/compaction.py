@@ -6,7 +6,6 @@ A compaction takes effect when its record is committed. The payloads are then dr
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -50,8 +49,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
         past_state,
     )
     for row in (yield Read(lambda reader: list(_store.scan_all(reader, _store.DELETIONS)))):
-        with contextlib.suppress(CorruptRecordError):  # a corrupt stream does not block the others
-            yield from _drop_payloads(hooks.schema, row.key[1:].decode(errors="replace"))
+        yield from _drop_payloads(hooks.schema, row.key[1:].decode(errors="replace"))
     state = None
     if hooks.reducer is not None:
         epoch, last = yield Read(compaction.locate)
@@ -233,12 +231,7 @@ def _read_droppable(
     epoch = read_epoch(reader, stream)
     if left.through > max(epoch.start, epoch.floor):
         raise CorruptRecordError(None, f"a pending deletion through {left.through} is above the floor", stream=stream)
-    try:
-        page = reader.read_operations(stream, left.after, count)
-    except CorruptRecordError as error:
-        if error.position is None or error.position <= left.after:
-            raise
-        return [], error.position  # leave the operation unchanged for `verify`
+    page = reader.read_operations(stream, left.after, count)
     envelopes = [envelope for envelope in map(decode_envelope, page.operations) if envelope.position <= left.through]
     rows = reader.get([_store.identity_key(stream, envelope.epoch, envelope.op_id) for envelope in envelopes])
     operations = map(tombstones.operation_of, filter(None, rows))

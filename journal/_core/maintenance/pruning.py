@@ -18,7 +18,7 @@ from journal._records import (
     PrunedRecord,
     StepRecord,
 )
-from journal.errors import CorruptRecordError, JournalFullError
+from journal.errors import JournalFullError
 
 _Prunable = _store.Row[EffectEntry] | _store.Row[StepRecord]
 
@@ -42,8 +42,8 @@ def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requ
         ):
             start = rows[-1].key + b"\x00"
             old = []
-            for row in rows:
-                if row.problem is None and row.record.at < settled_before and (yield from _may_prune(row, keep)):
+            for row in _store.checked(rows):
+                if row.record.at < settled_before and (yield from _may_prune(row, keep)):
                     old.append(row)  # noqa: PERF401 - a comprehension cannot yield
             count += yield from _prune(old, ctx.now())
     if count:
@@ -56,10 +56,7 @@ def _may_prune(row: _Prunable, keep: Any) -> requests.Steps[bool]:
         return True
     if row.record.phase is not ACCEPTED:
         return False
-    try:
-        record = effect_reading.checked_record(row)
-    except CorruptRecordError:
-        return False
+    record = effect_reading.checked_record(row)
     try:
         return keep is None or not (yield requests.Callback(keep, (record,)))
     except Exception as error:
@@ -91,7 +88,7 @@ def _decide_prune(
 ) -> _store.Write:
     """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
 
-    A state is skipped if it has changed, is corrupt, or is needed by an unfinished job.
+    A state is skipped if it has changed or is needed by an unfinished job.
     """
     rows: list[tuple[bytes, None]] = []
     rewrites: dict[int, PrunedRecord] = {}
@@ -102,14 +99,11 @@ def _decide_prune(
         examined += 1
         if current is None or current.position != state.position:
             continue
-        try:
-            if job_reading.is_needed(reader, state.record):
-                continue
-            events: list[_Prunable] = [state]
-            if isinstance(state.record, EffectEntry):
-                events = list(effect_reading.read_events(reader, state))
-        except CorruptRecordError:
+        if job_reading.is_needed(reader, state.record):
             continue
+        events: list[_Prunable] = [state]
+        if isinstance(state.record, EffectEntry):
+            events = list(effect_reading.read_events(reader, state))
         if state.key.startswith(_store.EFFECTS):
             late = [event for event in late_events if event.record.key == state.record.key]
             events += late

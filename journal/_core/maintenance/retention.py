@@ -21,7 +21,7 @@ from journal._core.maintenance.deletion import WEIGHT_MAX, Deletion, SplitError
 from journal._core.maintenance.expiry import Expiry, Scope
 from journal._core.requests import Context, Read, Steps, unconfirmed
 from journal._store import TIME_MAX, Decision, Reader, Receipt, Row, pack_u64
-from journal.errors import CorruptRecordError, JournalFullError
+from journal.errors import JournalFullError
 
 BATCH_ROWS_MAX: Final = 128
 """Jobs per write. A batch takes about 20 round trips."""
@@ -116,15 +116,15 @@ class Retention:
             self._scans.popleft()
             return
         try:
-            start = yield from self._delete(scan, [row for row in rows if row.problem is None])
-        except (SplitError, CorruptRecordError, JournalFullError) as error:
+            start = yield from self._delete(scan, list(store.checked(rows)))
+        except (SplitError, JournalFullError) as error:
             if self._size > 1:
                 self._size //= 2
                 return
             if isinstance(error, JournalFullError):
                 scan.start = rows[-1].key + b"\x00"  # A smaller job may still fit.
                 raise
-            start = None  # `verify` reports a corrupt record. It must not hold back the others.
+            start = None
         scan.start = start or rows[-1].key + b"\x00"
 
     def _delete(self, scan: _Scan, rows: list[Row[Any]]) -> Steps[bytes | None]:

@@ -56,12 +56,10 @@ class Snapshot(msgspec.Struct):
                 break
         cursor.last()
         key, value = cursor.item()
-        if head < 0 or (
-            key != lmdb_format.log_key(head) and not lmdb_format.is_valid(lmdb_format.log_key(head), value)
-        ):
+        # A record that is appended after a corrupt key could be out of order.
+        is_usable = not self.is_writing and head >= 0 and lmdb_format.is_valid(lmdb_format.log_key(head), value)
+        if head < 0 or (key != lmdb_format.log_key(head) and not is_usable):
             raise CorruptRecordError(None, "the end of the log cannot be found")
-        if key != lmdb_format.log_key(head):
-            self._move(cursor, lmdb_format.log_key(head))
         return head, value[lmdb_format.LINK]
 
     def peek(self, key: bytes) -> _store.Row | None:
@@ -249,8 +247,6 @@ class Snapshot(msgspec.Struct):
         for item in cursor.iternext():
             key, value = item
             if not lmdb_format.is_valid(key, value):
-                if self._move(cursor, lmdb_format.original_key(key, value)):
-                    return self.rows(start, end, limit)
                 corrupt.append(item)
                 continue
             if key <= before:
@@ -287,23 +283,9 @@ class Snapshot(msgspec.Struct):
                 if key < start:
                     return has_overshot
                 has_overshot = True
-            elif self._move(cursor, lmdb_format.original_key(key, value)):
-                return self._seek_before(cursor, start)
             has_row = cursor.prev()
         cursor.first()
         return has_overshot
-
-    def _move(self, cursor: Any, key: bytes | None) -> bool:
-        """Move the cursor's row from its corrupt key back to `key`, and return whether it was moved.
-
-        This needs a write transaction and a known `key`. Left out of order, the row would block writes to other tables.
-        """
-        if key is None or not self.is_writing:
-            return False
-        value = cursor.value()
-        cursor.delete()
-        self.txn.put(key, value, overwrite=False)
-        return True
 
     def _read_all(self, after: int, limit: int) -> _store.OperationPage:
         cursor = self.txn.cursor()
@@ -327,11 +309,10 @@ class Snapshot(msgspec.Struct):
         if through < head:
             for position, value in self.log(through, limit - len(operations)).items():
                 if isinstance(value, str):
-                    if (stream := self._stream_at(position)) is not None:
-                        if operations:
-                            break
-                        raise CorruptRecordError(position, value, stream=stream)
-                elif value[0] == lmdb_format.OPERATION_MARK:
+                    if operations:
+                        break
+                    raise CorruptRecordError(position, value)
+                if value[0] == lmdb_format.OPERATION_MARK:
                     operations.append(value[lmdb_format.OPERATION])
                 through = position
         return _store.OperationPage(operations, through, through >= head)
@@ -368,16 +349,6 @@ class Snapshot(msgspec.Struct):
                     size += len(value)
                     after = position
         return _store.OperationPage(operations, after, True)
-
-    def _stream_at(self, position: int) -> str | None:
-        """Return the stream that has an operation at a position, using only the indexes."""
-        for row in _store.scan_all(self, _store.STREAMS):
-            if row.problem is not None:
-                raise CorruptRecordError(position, lmdb_format.BAD_CHECKSUM)
-            stream = row.key[1:].decode()
-            if row.position >= position and self.last_operation(stream, position) == position:
-                return stream
-        return None
 
 
 def _log_rows(positions: Iterable[int], values: Iterable[bytes | str]) -> list[_store.Row]:

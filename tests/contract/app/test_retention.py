@@ -15,6 +15,7 @@ from journal import (
     Accepted,
     AlreadyCommitted,
     App,
+    CorruptRecordError,
     EffectFailedError,
     EffectPrunedError,
     EffectUnresolvedError,
@@ -657,7 +658,7 @@ def test_record_from_a_wrong_clock_does_not_stop_the_deletion_of_later_ones(shop
 
 
 @pytest.mark.lmdb
-def test_corrupt_job_holds_back_no_others(shop: Shop, path: Path) -> None:
+def test_corrupt_job_is_reported_and_kept(shop: Shop, path: Path) -> None:
     job, *_ = submit(shop.handler(shop.charge), "corrupt", "b", "c")
     shop.recover()
     key = log_key(next(entry.position for entry in shop.app.journal.log() if entry.fields.get("phase") == "intent"))
@@ -665,9 +666,10 @@ def test_corrupt_job_holds_back_no_others(shop: Shop, path: Path) -> None:
     original = read_rows(path)[key]
     write_rows(path, {key: original[::-1]})
 
-    shop.recover(DAY)
+    with pytest.raises(CorruptRecordError):
+        shop.recover(DAY)
 
-    assert shop.jobs() == [job.id]
+    assert job.id in shop.jobs()
     shop.app.close()
     write_rows(path, {key: original})
 

@@ -4,16 +4,19 @@ import asyncio
 import threading
 from collections.abc import Sequence
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+import journal
 from journal import App, CorruptRecordError, EffectUnresolvedError, JournalBusyError, NotPerformed
 from journal._core.jobs import lanes, reading, sweeps
 from journal._core.jobs.queue import Queue
 from journal._job_keys import TIMERS
 from journal.app.worker import dispatcher, services
+from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub, raising
@@ -90,7 +93,7 @@ def test_worker_looks_for_jobs_again_after_a_failed_read(site: Site, app: App, m
 
 
 @pytest.mark.lmdb
-def test_corrupt_row_of_one_handler_does_not_stop_another(site: Site, app: App) -> None:
+def test_corrupt_row_of_a_handler_is_reported_and_loses_no_job(site: Site, app: App) -> None:
     def get(keys: Sequence[bytes]) -> Any:
         if reading.handler_cursor_key("broken") in keys:
             raise CorruptRecordError(None, "bad checksum")
@@ -102,12 +105,13 @@ def test_corrupt_row_of_one_handler_does_not_stop_another(site: Site, app: App) 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(CorruptRecordError):
         patch.setattr(app.journal._store, "get", get)
         site.recover()
+    site.recover()
 
-    assert site.done == ["healthy"]
+    assert sorted(site.done) == ["broken", "healthy"]
 
 
 @pytest.mark.lmdb
-def test_corrupt_timer_does_not_hold_up_later_ones(site: Site, app: App) -> None:
+def test_corrupt_timer_is_reported_and_loses_no_job(site: Site, app: App) -> None:
     def scan(start: bytes, end: bytes, limit: int) -> Any:
         rows = real_scan(start, end, limit)
         return [replace(row, record=None, problem="bad checksum") if row.key == first.key else row for row in rows]
@@ -116,11 +120,46 @@ def test_corrupt_timer_does_not_hold_up_later_ones(site: Site, app: App) -> None
     site.recover()
     real_scan = app.journal._store.scan
     (first,) = reading.first_rows(app.journal._store, TIMERS, 1)
-    with pytest.MonkeyPatch.context() as patch:
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(CorruptRecordError):
         patch.setattr(app.journal._store, "scan", scan)
         site.recover(after=20)
+    site.recover()
 
-    assert [status(job) for job in jobs] == [("waiting", "sleep"), COMPLETED]
+    assert [status(job) for job in jobs] == [COMPLETED, COMPLETED]
+
+
+@pytest.mark.lmdb
+def test_worker_keeps_reporting_a_corrupt_index_and_its_job_continues_after_rebuild(site: Site, path: Path) -> None:
+    def deploy() -> Any:
+        app = site.deploy()
+
+        @app.handler()
+        def nap(seconds: int) -> None:
+            app.sleep("nap", seconds)
+
+        return nap
+
+    def failed_services() -> list[str]:
+        lines = site.logger.named("worker_failed")
+        return [line.values.get("service", "") for line in lines if "CorruptRecordError" in line.values["error"]]
+
+    deploy().submit(10, id="a")
+    site.recover()
+    site.close()
+    (timer,) = [key for key in read_rows(path) if key.startswith(TIMERS)]
+    write_rows(path, {timer: b"garbage"})
+
+    deploy()
+    with site.app.worker():
+        wait_until(lambda: len(failed_services()) > len(set(failed_services())))
+    site.close()
+    with journal.open(path) as j:
+        assert list(j.verify())
+        j.rebuild()
+    nap = deploy()
+    site.recover(after=10)
+
+    assert status(nap.job("a")) == COMPLETED
 
 
 def break_commits(patch: pytest.MonkeyPatch, app: App) -> None:

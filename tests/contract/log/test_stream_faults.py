@@ -84,16 +84,14 @@ def clear_state_cache(j: Journal) -> None:
 
 
 @pytest.mark.lmdb
-def test_corrupt_epoch_blocks_only_its_stream(j: Journal, corrupt: Corrupt) -> None:
+def test_corrupt_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     put(j, 4, stream="t")
     j.reset("t")
     j.compact("s", 1)
     j = corrupt(EPOCHS + b"t", state=summing())
-    reading = j.read(after=1)
 
-    assert [next(reading).position, next(reading).position] == [2, 3]
     with pytest.raises(CorruptRecordError):
-        next(reading)
+        list(j.read(after=1))
     with pytest.raises(CorruptRecordError):
         j.floor()
     assert {finding.table for finding in j.verify(deep=True)} == {"epochs"}
@@ -108,14 +106,15 @@ def test_streams_raises_if_a_name_is_corrupt(corrupt: Corrupt) -> None:
 
 
 @pytest.mark.lmdb
-def test_corrupt_operation_of_earlier_epoch_is_skipped(j: Journal, corrupt: Corrupt) -> None:
+def test_corrupt_operation_of_earlier_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     j.reset("s")
     put(j, 4)
     j = corrupt(log_key(2))
 
-    assert [committed.position for committed in j.read()] == [5]
-    j.compact("s", 4)
-    assert payloads(j) == [5]
+    with pytest.raises(CorruptRecordError):
+        list(j.read())
+    with pytest.raises(CorruptRecordError):
+        j.compact("s", 4)
     assert [entry.position for entry in j.log() if entry.kind == "corrupt"] == [2]
 
 
@@ -142,7 +141,8 @@ def test_corrupt_effects_are_not_pruned(j: Journal, corrupt: Corrupt) -> None:
     rewrite(j, 7, proof=b"{")
     j = corrupt(log_key(4))
 
-    assert j.prune_effects(settled_before=FUTURE) == 1
+    with pytest.raises(CorruptRecordError):
+        j.prune_effects(settled_before=FUTURE)
     with pytest.raises(CorruptRecordError) as caught:
         j.history("bad intent")
     assert (caught.value.key, caught.value.position) == ("bad intent", 4)
@@ -193,14 +193,15 @@ def test_pending_deletion_never_passes_the_floor(j: Journal) -> None:
 
 
 @pytest.mark.lmdb
-def test_pending_deletion_in_corrupt_stream_does_not_block_others(j: Journal, corrupt: Corrupt) -> None:
+def test_pending_deletion_in_corrupt_stream_stops_compaction(j: Journal, corrupt: Corrupt) -> None:
     put(j, 4, stream="t")
     put(j, 5, stream="u")
     interrupt_compaction(j, floor=2, through=2)
     j = corrupt(RANGES, state=summing())
 
-    assert j.compact("u", 5) == 5
-    assert payloads(j) == [1, 2, 3, 4]
+    with pytest.raises(CorruptRecordError):
+        j.compact("u", 5)
+    assert payloads(j) == [1, 2, 3, 4, 5]
 
 
 def test_compaction_can_be_overtaken_by_another(j: Journal) -> None:

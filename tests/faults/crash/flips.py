@@ -25,9 +25,7 @@ import lmdb.verify
 
 import journal
 from journal import (
-    CorruptRecordError,
     EffectFailedError,
-    EffectRecord,
     EffectUnresolvedError,
     Journal,
     JournalError,
@@ -94,7 +92,7 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
         "head": lambda: [j.head()],
         "streams": j.streams,
         "read": j.read,
-        "unfinished": lambda: readable(j.unfinished()),
+        "unfinished": j.unfinished,
         "effects": j.effects,
         "cursor": lambda: [j.cursor("reader")],
     }
@@ -108,22 +106,6 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
     by_name["run_effect"] = lambda: [j.run_effect("charge-1", never)]
     by_name["step"] = lambda: [j.step(("plan", 2), never)]
     return by_name
-
-
-def readable(records: list[EffectRecord]) -> Iterator[EffectRecord]:
-    """Yield the valid records, then raise if any were corrupt, as `Journal.effects` does."""
-    corrupt = [record for record in records if record.reason == "corrupt"]
-    yield from (record for record in records if record not in corrupt)
-    for record in corrupt:
-        raise CorruptRecordError(record.position, str(record.error), record.key)
-
-
-def is_valid_partial_result(actual: list[str], expected: list[str], name: str) -> bool:
-    """Return whether the values before an error are a prefix (for effect lists, a subsequence) of `expected`."""
-    if name not in {"unfinished", "effects"}:
-        return actual == expected[: len(actual)]
-    left = iter(expected)
-    return all(one in left for one in actual)
 
 
 def run_query(query: Callable[[], Iterable[Any]]) -> tuple[list[str], str]:
@@ -216,7 +198,7 @@ def find_violation(path: pathlib.Path, baseline: Results, *, reads_detect: bool)
             expected = baseline[name][0]
             if raised and not raised[0].isupper():
                 return f"{name}: {raised}"
-            if not (is_valid_partial_result(actual, expected, name) if raised else actual == expected):
+            if not (actual == expected[: len(actual)] if raised else actual == expected):
                 return f"{name} returned {actual}, expected {expected}"
             # Verify at once, because a later write may repair the row.
             if raised and is_equal and next(j.verify(), None) is None:
