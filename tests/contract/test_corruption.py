@@ -144,7 +144,7 @@ def test_newer_format_is_rejected_unmodified(open_journal: Open, path: Path) -> 
         assert row is not None
         version, *rest = msgspec.msgpack.decode(row[:-4])
         content = msgspec.msgpack.encode([version + 1, *rest])
-        txn.put(b"\x01journal", content + zlib.crc32(content, zlib.crc32(b"\x01journal")).to_bytes(4, "big"))
+        txn.put(b"\x01journal", content + zlib.crc32(content, zlib.crc32(b"\x01journal")).to_bytes(4, "little"))
     before = data_file(path).read_bytes()
 
     for options in ({}, {"create": False}, {"readonly": True}):
