@@ -52,8 +52,7 @@ def disk_path() -> Iterator[Path]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--all", action="store_true", help="Run all tests, including slow, integration and fault tests.")
-    parser.addoption("--remaining", action="store_true", help="Run only the tests that the default run excludes.")
+    parser.addoption("--all", action="store_true", help="Run all tests, including the slow and the nightly ones.")
 
 
 def pytest_configure() -> None:
@@ -67,9 +66,8 @@ def pytest_configure() -> None:
 
 
 def is_default_run(config: pytest.Config) -> bool:
-    return config.args_source is pytest.Config.ArgsSource.TESTPATHS and not (
-        config.option.all or config.option.remaining
-    )
+    """Return whether the command line has neither a path nor `--all`."""
+    return config.args_source is pytest.Config.ArgsSource.TESTPATHS and not config.option.all
 
 
 def in_default_directory(path: Path) -> bool:
@@ -81,10 +79,26 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return True if is_default_run(config) and not in_default_directory(collection_path) else None
 
 
+def is_selected(item: pytest.Item) -> bool:
+    config = item.config
+    if config.option.all or not item.get_closest_marker("slow"):
+        return True
+    if any(mark.kwargs.get("nightly") for mark in item.iter_markers("slow")):
+        return is_named(item)
+    return bool(config.option.markexpr) or not is_default_run(config)
+
+
+def is_named(item: pytest.Item) -> bool:
+    """Return whether the command line has the ID of the test or of its function."""
+    name = item.nodeid.partition("::")[2]
+    endings = (f"{item.path.name}::{name}", f"{item.path.name}::{name.partition('[')[0]}")
+    return any(argument.endswith(endings) for argument in item.config.args)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Validate `needs` marks, and select either the default or the remaining tests."""
-    default: list[pytest.Item] = []
-    remaining: list[pytest.Item] = []
+    """Apply the `needs` and `not_on` marks, and leave out the slow tests that were not requested."""
+    selected: list[pytest.Item] = []
+    deselected: list[pytest.Item] = []
     for item in items:
         for mark in item.iter_markers("needs"):
             if len(mark.args) != 1 or mark.args[0] not in OPTIONAL_REQUIREMENTS:
@@ -93,14 +107,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             reason = f"{PLATFORM}: {mark.kwargs['reason']}"
             if PLATFORM in mark.args:
                 item.add_marker(pytest.mark.skip(reason=reason))
-        is_default = in_default_directory(item.path) and not item.get_closest_marker("slow")
-        (default if is_default else remaining).append(item)
-    if is_default_run(config):
-        items[:] = default
-        config.hook.pytest_deselected(items=remaining)
-    elif config.option.remaining:
-        items[:] = remaining
-        config.hook.pytest_deselected(items=default)
+        (selected if is_selected(item) else deselected).append(item)
+    items[:] = selected
+    config.hook.pytest_deselected(items=deselected)
 
 
 @pytest.hookimpl(wrapper=True)

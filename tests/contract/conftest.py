@@ -1,7 +1,6 @@
-"""Fixtures that run each test against both the synchronous and the asynchronous API."""
+"""Fixtures that run each test through both APIs and on both stores, and the rule for which variants run nightly."""
 
 import threading
-import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Protocol
@@ -10,10 +9,56 @@ import pytest
 
 import journal
 from journal import Journal
+from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
 from tests.support.peer import Peer
 from tests.support.recipient import FileRecipient
 from tests.support.stubs import Clock
+
+# Each entry is a directory or a file. The variants that these lists exclude run nightly.
+
+SAME_IN_BOTH_APIS = (
+    # The core decides these cases. Other files pass the same methods through the async API.
+    "effects/test_keys.py",
+    "effects/test_requests.py",
+    "log/test_snapshot_internals.py",
+    "log/test_upcast.py",
+    "maintenance/test_resolve_clear.py",
+    "test_arguments.py",
+    "test_values.py",
+    # The store decides these.
+    "test_corruption.py",
+    "test_full.py",
+    "test_full_disk.py",
+)
+
+SAME_ON_BOTH_STORES = (
+    # These concern arguments, encodings and the application's functions, which a store does not see.
+    "app/test_declarations.py",
+    "app/test_mistakes.py",
+    "app/test_wrapped_functions.py",
+    "effects/test_async_reconcile.py",
+    "effects/test_reconcile.py",
+    "effects/test_requests.py",
+    "jobs/test_branches.py",
+    "jobs/test_replay.py",
+    "log/test_async_state.py",
+    "log/test_upcast.py",
+    "recovery/test_recover.py",
+    "test_arguments.py",
+    "test_durations.py",
+    "test_values.py",
+)
+
+ASYNC_DIFFERS_ON_POSTGRES = (
+    # The async API reads LMDB on the event loop and PostgreSQL in a thread, which matters to iterators and waits.
+    "effects/test_ownership.py",
+    "log/test_follow.py",
+    "log/test_read.py",
+    "log/test_wait.py",
+    "test_concurrency.py",
+    "test_open.py",
+)
 
 
 class Facade(Protocol):
@@ -61,36 +106,30 @@ def clock() -> Clock:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """With `--all` or `--remaining`, run the tests that are not marked `lmdb` on PostgreSQL too."""
-    is_wanted = metafunc.config.option.all or metafunc.config.option.remaining
-    if is_wanted and "path" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("lmdb"):
+    """Add a slow PostgreSQL variant to each test that is not marked `lmdb`."""
+    if is_default_run(metafunc.config) and not metafunc.config.option.markexpr:
+        return  # Collecting the variants only to deselect them would take seconds.
+    if "path" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("lmdb"):
         postgres = pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])
         metafunc.parametrize("path", [pytest.param("lmdb", id=pytest.HIDDEN_PARAM), postgres], indirect=True)
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Halve the cost of the cases that exist for both APIs, by giving each case a preferred API.
-
-    On PostgreSQL, a case runs only through that API. On LMDB, if a test has several cases, the other API is left to the
-    slow tests.
-    """
-    kept = []
-    for item in items:
-        parameters = item.callspec.params if hasattr(item, "callspec") else {}
-        api = parameters.get("facade") or parameters.get("deploy")
-        if api is not None and parameters.get("path") == "postgres":
-            if api != ("sync" if item.get_closest_marker("cursor_checked_at_call") else preferred_api(item)):
-                continue
-        elif "facade" in parameters and parameters.keys() - {"facade", "path"} and api != preferred_api(item):
-            item.add_marker(pytest.mark.slow)
-        kept.append(item)
-    items[:] = kept
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if repeats_other_variants(item):
+        item.add_marker(pytest.mark.slow(nightly=True))
 
 
-def preferred_api(item: pytest.Item) -> str:
-    """Return "sync" or "async". The answer is the same in every run, and for both variants of a case."""
-    return ("sync", "async")[zlib.crc32(item.name.replace("async", "sync").encode()) % 2]
+def repeats_other_variants(item: pytest.Item) -> bool:
+    """Return whether the other variants of this case run all the code that it is about."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    is_async = "async" in (parameters.get("facade"), parameters.get("deploy"))
+    is_on_postgres = parameters.get("path") == "postgres"
+    file = item.nodeid.removeprefix("tests/contract/")
+    if is_async and is_on_postgres:
+        return not file.startswith(ASYNC_DIFFERS_ON_POSTGRES)
+    if is_async:
+        return file.startswith(SAME_IN_BOTH_APIS)
+    return is_on_postgres and file.startswith(SAME_ON_BOTH_STORES)
 
 
 @pytest.fixture

@@ -10,6 +10,15 @@ import pytest
 
 from tests.conftest import ROOT
 
+SPEEDS = """
+import pytest
+def test_fast(): pass
+@pytest.mark.slow
+def test_slow(): pass
+@pytest.mark.slow(nightly=True)
+def test_nightly(): pass
+"""
+
 SKIPS = """
 import pytest
 @pytest.mark.skip(reason="later")
@@ -38,20 +47,35 @@ def run_pytest(root: Path, modules: dict[str, str], *arguments: str) -> str:
     "arguments, expected",
     [
         (["-n1"], {"fast"}),
-        (["--all"], {"fast", "slow", "fault"}),
-        (["--remaining"], {"slow", "fault"}),
-        (["tests/unit", "tests/faults"], {"fast", "slow", "fault"}),
+        (["-m", "slow"], {"slow"}),
+        (["tests"], {"fast", "slow", "fault"}),
+        (["--all"], {"fast", "slow", "nightly", "fault"}),
+        (["-n1", "tests/unit/test_a.py::test_nightly"], {"nightly"}),
     ],
 )
 def test_arguments_select_tests(tmp_path: Path, arguments: list[str], expected: set[str]) -> None:
-    modules = {
-        "unit/test_a.py": "import pytest\ndef test_fast(): pass\n@pytest.mark.slow\ndef test_slow(): pass",
-        "faults/test_b.py": "def test_fault(): pass",
-    }
+    modules = {"unit/test_a.py": SPEEDS, "faults/test_b.py": "def test_fault(): pass"}
 
     output = run_pytest(tmp_path, modules, *arguments)
 
     assert set(re.findall(r"PASSED \S+::test_(\w+)", output)) == expected, output
+
+
+def collect(*arguments: str) -> list[str]:
+    """Return the IDs of this project's tests that `arguments` select."""
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-pno:cacheprovider", *arguments]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return [line for line in done.stdout.splitlines() if line.startswith("tests/") and "::" in line]
+
+
+@pytest.mark.usefixtures("postgres_server")  # Without a server, the PostgreSQL cases are deselected.
+def test_printed_id_selects_its_test_without_any_option() -> None:
+    """Takes one case of each file, API and store. A new process also exposes IDs that depend on hashes or addresses."""
+    cases = {(case.partition("::")[0], "async" in case, "postgres" in case): case for case in collect("--all")}
+    assert ("tests/contract/test_values.py", True, True) in cases
+
+    assert set(collect(*cases.values())) >= set(cases.values())
 
 
 def test_skip_without_needs_mark_fails(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from tests.support.django_project import postgres_database
 from tests.support.platforms import needs_signals
 from tests.support.programs import django_6_python
 
-pytestmark = pytest.mark.needs("django 6")
+pytestmark = [pytest.mark.needs("django 6"), pytest.mark.slow(nightly=True)]
 
 TASKS = """
 import os, signal

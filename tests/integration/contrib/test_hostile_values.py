@@ -235,6 +235,7 @@ def test_any_json_comes_back_equal(request: pytest.FixtureRequest, route: str) -
     check()
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.needs("django 6")
 def test_any_json_comes_back_equal_from_a_django_task(monkeypatch: pytest.MonkeyPatch) -> None:
     generated: list[Any] = []  # Django runs in another Python, which may lack Hypothesis.

@@ -28,8 +28,12 @@ def uses(page: pathlib.Path, text: str) -> bool:
 
 
 def marks_for(page: pathlib.Path) -> list[pytest.MarkDecorator]:
-    marks = {"DATABASE_URL": pytest.mark.postgres, "django.tasks": pytest.mark.needs("django 6")}
-    return [mark for text, mark in marks.items() if uses(page, text)]
+    marks = []
+    if uses(page, "DATABASE_URL"):
+        marks.append(pytest.mark.postgres)
+    if uses(page, "django.tasks"):
+        marks += [pytest.mark.needs("django 6"), pytest.mark.slow(nightly=True)]
+    return marks
 
 
 @pytest.mark.parametrize(

@@ -96,6 +96,7 @@ def test_dbos(mails: int) -> None:
     assert count_mails() == mails
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.needs("temporal")
 def test_temporal(mails: int, monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
