@@ -1,4 +1,4 @@
-"""Effects per second on a disk, compared with other libraries. Install the `compare` extra to include them.
+"""Effects per second on a disk, compared with other libraries. Install the `compare` group to include them.
 
 Each system records an effect before and after a call that does no work. To add a system, write a generator that opens it
 and yields a function that runs one effect, and list it in `SYSTEMS`.

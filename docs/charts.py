@@ -62,7 +62,7 @@ def render(output: str) -> str:
     index = next((index for index, text in enumerate(paragraphs) if text.startswith(HEADER)), None)
     results = [] if index is None else [parse(line) for line in paragraphs[index].splitlines()[2:]]
     if index is None or not results:
-        raise ValueError(f"{RESULTS} has no comparison with peers; install the `compare` extra and measure again")
+        raise ValueError(f"{RESULTS} has no comparison with peers; install the `compare` group and measure again")
 
     groups = itertools.groupby(results, key=lambda result: (result.peer, result.job, result.concurrency))
     elements = list(title())

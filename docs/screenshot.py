@@ -1,6 +1,6 @@
 """Regenerates the screenshots in docs/reference.
 
-Run `python -m docs.screenshot` from the repository root. Requires the `dev` extra and Chromium.
+Run `python -m docs.screenshot` from the repository root. Requires the `dev` group and Chromium.
 """
 
 import contextlib

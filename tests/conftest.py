@@ -75,7 +75,7 @@ def in_default_directory(path: Path) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Keep the default run from importing test modules that need the `dev` extra."""
+    """Keep the default run from importing test modules that need the `dev` group."""
     return True if is_default_run(config) and not in_default_directory(collection_path) else None
 
 

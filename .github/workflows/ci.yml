@@ -30,13 +30,33 @@ jobs:
           pytest tests/contract/test_processes.py tests/store/lmdb/test_killed_holders.py
           tests/integration/platforms/test_portable.py
 
-  all-checks:
+  checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [package, lint, docs, benchmarks]
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.part }}
+
+  tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [quick, slow, integration, faults]
+        postgres: [15, 18]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: bash .ci/run ${{ matrix.part }}
+        env:
+          POSTGRES_VERSION: ${{ matrix.postgres }}

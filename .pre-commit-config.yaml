@@ -1,5 +1,5 @@
-# Install with `pre-commit install --config .ci/pre-commit.yaml`.
-# The hooks use the tools of the active virtual environment, so their versions are those of the `dev` extra.
+# Install with `pre-commit install`.
+# The hooks use the tools of the active virtual environment, so their versions are those of the `dev` group.
 repos:
   - repo: local
     hooks:

@@ -1,0 +1,31 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { part: all-tests, postgres: 15 }
+          - { part: all-tests, postgres: 18 }
+          - { part: coverage, postgres: 18 }
+          - { part: workflows }
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: bash .ci/run ${{ matrix.part }}
+        env:
+          POSTGRES_VERSION: ${{ matrix.postgres }}
