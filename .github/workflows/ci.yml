@@ -27,8 +27,8 @@ jobs:
       - run: journal demo --kills 5 --seed 1
       - run: pytest
       - run: >-
-          pytest tests/contract/test_processes.py tests/store/lmdb/test_killed_holders.py
-          tests/integration/platforms/test_portable.py
+          pytest -m "not postgres" tests/contract/effects/test_effect.py tests/contract/test_concurrency.py
+          tests/contract/test_processes.py tests/store/lmdb/test_killed_holders.py tests/integration/platforms/test_portable.py
 
   checks:
     strategy:

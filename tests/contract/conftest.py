@@ -30,6 +30,8 @@ SAME_IN_BOTH_APIS = (
     "test_corruption.py",
     "test_full.py",
     "test_full_disk.py",
+    # Each case starts eight processes. effects/test_ownership.py waits for other processes through both APIs.
+    "test_processes.py",
 )
 
 SAME_ON_BOTH_STORES = (
@@ -93,7 +95,7 @@ class SyncFacade:
 FACADES: dict[str, Callable[[], Facade]] = {"sync": SyncFacade, "async": AsyncFacade}
 
 
-@pytest.fixture(params=sorted(FACADES))
+@pytest.fixture(params=["sync", pytest.param("async", marks=pytest.mark.slow)])
 def facade(request: pytest.FixtureRequest) -> Iterator[Facade]:
     instance = FACADES[request.param]()
     yield instance

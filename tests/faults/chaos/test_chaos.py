@@ -32,6 +32,7 @@ def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processe
         assert campaign.finish() == []
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bug_is_found(processes: Processes, tmp_path: Path, bug: str) -> None:
     with Campaign(processes, tmp_path, "lmdb", seed=1, bug=bug) as campaign:

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.faults.handlers.campaign import CORRECT, run_batch
 
 NUMBERS: Final = range(60)
@@ -15,6 +17,7 @@ def test_random_handlers_take_one_path(tmp_path: Path) -> None:
     assert not violations, "\n".join(violations)
 
 
+@pytest.mark.slow(nightly=True)
 def test_random_handlers_take_two_paths_without_the_check(tmp_path: Path) -> None:
     results = run_batch(tmp_path, 0, NUMBERS, checks_path=False)
 

@@ -28,7 +28,7 @@ def test_power_loss_loses_and_duplicates_nothing() -> None:
     assert outcome.images >= IMAGES_MIN
 
 
-@pytest.mark.slow
+@pytest.mark.slow(nightly=True)
 @pytest.mark.needs("strace")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_injected_durability_bug_is_detected(fault: str) -> None:

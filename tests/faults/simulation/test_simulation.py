@@ -24,6 +24,7 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
         workload(seed).run()
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "workload, bug",
     [pytest.param(workload, bug, id=name) for workload, bugs in WORKLOADS.items() for name, bug in bugs.items()],

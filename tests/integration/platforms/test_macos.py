@@ -21,6 +21,7 @@ TESTS = (
 )
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.needs("compiler")
 @pytest.mark.not_on("darwin", "win32", reason="the simulation runs on Linux")
 def test_macos_code_path_works_with_semaphores_and_without_linux_calls(disk_path: Path) -> None:
