@@ -15,7 +15,7 @@ from tests.support.peer import Peer
 from tests.support.recipient import FileRecipient
 from tests.support.stubs import Clock
 
-# Each entry is a directory or a file. The variants that these lists exclude run nightly.
+# The variants that these lists exclude run nightly.
 
 SAME_IN_BOTH_APIS = (
     # The core decides these cases. Other files pass the same methods through the async API.
