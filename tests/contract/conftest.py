@@ -107,6 +107,8 @@ def clock() -> Clock:
     return Clock()
 
 
+# Without a fixed order, the parts of an ID would depend on when pytest loads this file, and so on the command line.
+@pytest.hookimpl(tryfirst=True)
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Add a slow PostgreSQL variant to each test that is not marked `lmdb`."""
     if is_default_run(metafunc.config) and not metafunc.config.option.markexpr:
