@@ -31,10 +31,14 @@ from journal._admin_values import (
     WorkerInfo,
 )
 from journal._codec.keys import check_name, encode_key
-from journal._core.jobs import changes, children as descendants, late_successes, messages, pauses, schedules
-from journal._core.jobs.reading import Find, JobName, find_job_at
-from journal._core.maintenance import bulk, erasure, failures, monitoring, resolution, search, status as overview
-from journal._core.maintenance.search import check_id
+from journal._core.jobs.changes import cancelling, late_outcomes, messages, resuming
+from journal._core.jobs.limits import pauses
+from journal._core.jobs.model.reading import Find, JobName, find_job_at
+from journal._core.jobs.queue import schedules
+from journal._core.operator import bulk, resolution
+from journal._core.removal import erasure
+from journal._core.reports import details, failures, overview, search
+from journal._core.reports.search import check_id
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
 from journal._limits import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
@@ -142,7 +146,7 @@ class Admin:
 
         `handler` is the handler's name, and `id` is the ID with which the job was submitted.
         """
-        return monitoring.job_detail(self._ctx.store, _finder(handler, id, None)(self._ctx.store))
+        return details.job_detail(self._ctx.store, _finder(handler, id, None)(self._ctx.store))
 
     def timeline(self, op_id: str | UUID) -> list[LogEntry]:
         """Return all journal records about one event and the effects that it caused, to trace what happened to it.
@@ -153,7 +157,7 @@ class Admin:
         An effect is included if `Journal.recover` ran it for the event, or if its key comes from
         `Committed.effect_key`. The call searches all streams and effects, so it is slow on a large journal.
         """
-        return monitoring.timeline(self._ctx.store, check_id(op_id))
+        return details.timeline(self._ctx.store, check_id(op_id))
 
     def attention(
         self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
@@ -170,7 +174,7 @@ class Admin:
             after: To get the next page, pass the last key of the previous one.
             limit: The maximum number of effects, or `None` for no limit.
         """
-        return monitoring.attention(self._ctx.store, prefix=prefix, name=name, after=after, limit=limit)
+        return details.attention(self._ctx.store, prefix=prefix, name=name, after=after, limit=limit)
 
     def effect(self, key: Key) -> EffectDetail | None:
         """Return an effect's state, its arguments and the jobs that called it, or `None` if the key is unused.
@@ -178,14 +182,14 @@ class Admin:
         Raises:
             EffectPrunedError: The effect's record was deleted, for example by the app's `retention`.
         """
-        return monitoring.effect(self._ctx.store, key)
+        return details.effect(self._ctx.store, key)
 
     def tracebacks(self, key: Key) -> list[Traceback]:
         """Return the error and traceback of each failed attempt or `reconcile` lookup of an effect, oldest first.
 
         `key` is the key of a call of an `@app.effect` function. For all tracebacks of a job, use `job(...).tracebacks`.
         """
-        return monitoring.effect_tracebacks(self._ctx.store, key)
+        return details.effect_tracebacks(self._ctx.store, key)
 
     def duplicates(self) -> list[Duplicate]:
         """List the effects that are known to have happened twice, oldest first.
@@ -193,7 +197,7 @@ class Admin:
         This can occur on PostgreSQL, if a worker that was cut off reports a success after the effect has run again.
         Once you have dealt with an entry, for example by a refund, remove it from the list with `acknowledge`.
         """
-        return monitoring.duplicates(self._ctx.store)
+        return details.duplicates(self._ctx.store)
 
     def activity(self, period: float | timedelta = 3600, *, points: int = 60) -> list[Activity]:
         """Return how many jobs were submitted and finished over time, for a chart.
@@ -227,7 +231,7 @@ class Admin:
         """
         check_bool(accept_changes, "accept_changes")
         find = _finder(handler, id, expected_position)
-        steps = changes.retry(self._ctx, find, accept_changes=accept_changes, actor=actor, note=reason)
+        steps = resuming.retry(self._ctx, find, accept_changes=accept_changes, actor=actor, note=reason)
         return self._act("retry", steps, actor, reason, handler=handler, op_id=str(id))
 
     def cancel(
@@ -249,7 +253,7 @@ class Admin:
         you read it, pass its `JobInfo.position` as `expected_position`.
         """
         check_bool(children, "children")
-        cancel = descendants.cancel_with_children if children else changes.cancel
+        cancel = cancelling.cancel_with_children if children else cancelling.cancel
         steps = cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
@@ -449,7 +453,7 @@ class Admin:
         `duplicates()` then no longer lists the effect. If it has several entries there, you can remove just one by
         passing its `Duplicate.position` as `expected_position`. Return `False` if there was nothing to acknowledge.
         """
-        steps = late_successes.acknowledge(encode_key(key), expected_position, f"{reason} (by {actor})")
+        steps = late_outcomes.acknowledge(encode_key(key), expected_position, f"{reason} (by {actor})")
         return self._act("acknowledge", steps, actor, reason, key=key)
 
     def confirm_restored(self, *, actor: str, reason: str, expected_id: str | None = None) -> bool:
@@ -477,7 +481,7 @@ class Admin:
         Raises:
             ValueError: The handler is unknown, or a running worker still has it.
         """
-        return self._act("retire", changes.retire(self._ctx, handler, reason, actor), actor, reason, handler=handler)
+        return self._act("retire", cancelling.retire(self._ctx, handler, reason, actor), actor, reason, handler=handler)
 
     def erase(
         self, handler: str, id: str | UUID, *, actor: str, reason: str, expected_position: int | None = None

@@ -27,7 +27,9 @@ from journal._core import recover
 from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
-from journal._core.maintenance import compaction, entries, pruning, resolution
+from journal._core.operator import resolution
+from journal._core.removal import compaction, pruning
+from journal._core.reports import log_entries
 from journal._core.requests import Steps
 from journal._limits import RECONCILE_TIMEOUT_SECONDS
 from journal._records import AT_MOST_ONCE, IDEMPOTENT
@@ -304,7 +306,7 @@ class AsyncJournal(JournalBase):
 
         This is the async form of `Journal.log`, which has the details. It checks `after` when the iteration starts.
         """
-        pages = entries.log_pages(self._store, after, limit)
+        pages = log_entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     async def load(self, stream: str) -> values.Loaded[Any]:

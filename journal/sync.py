@@ -23,7 +23,9 @@ from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.hooks import Reducer
-from journal._core.maintenance import compaction, entries, pruning, resolution
+from journal._core.operator import resolution
+from journal._core.removal import compaction, pruning
+from journal._core.reports import log_entries
 from journal._core.requests import Steps
 from journal._core.validation import check_bool
 from journal._limits import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
@@ -344,7 +346,7 @@ class Journal(JournalBase):
         Raises:
             InvalidCursorError: `after` is negative or beyond the last record.
         """
-        pages = entries.log_pages(self._store, after, limit)
+        pages = log_entries.log_pages(self._store, after, limit)
         return self._iterate(pages, partial(log_reading.check_position, cursor=after))
 
     def load(self, stream: str) -> values.Loaded[Any]:

@@ -13,7 +13,7 @@ import structlog  # Not on first use: a child that is forked during an import wo
 
 from journal import _records
 from journal._codec.keys import decode_key, encode_key, key_text
-from journal._core.maintenance.entries import app_event, describe
+from journal._core.reports.log_entries import app_event, describe
 from journal._masking import escape
 from journal._store import Receipt
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError

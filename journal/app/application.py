@@ -14,20 +14,20 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, over
 
 from journal import sync
 from journal._codec.payloads import Codec
-from journal._core.jobs import intake, schedules, waits
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.options import LimitUse, Policy
-from journal._core.jobs.reading import JobName, info_of, search_jobs
-from journal._core.jobs.replay import Turn
+from journal._core.jobs.model.declarations import LimitUse, Policy
+from journal._core.jobs.model.reading import JobName, info_of, search_jobs
+from journal._core.jobs.queue import intake, schedules
+from journal._core.jobs.running import waits
+from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
 from journal._records import STATUSES
 from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS
-from journal.app import auditing, checking, scope
+from journal.app import auditing, checking, context
 from journal.app.decorators import Effect, EffectDefinition, StepDefinition
-from journal.app.functions import Function
 from journal.app.handlers import Handler, Job, find_jobs, job_name, typed_info
 from journal.app.options import (
     Limit,
@@ -43,6 +43,7 @@ from journal.app.options import (
 )
 from journal.app.registry import HandlerDefinition, Registry
 from journal.app.session import Sessions, in_thread
+from journal.app.signatures import Function
 from journal.app.worker.dispatcher import SHUTDOWN_SECONDS, Dispatcher
 from journal.values import Finding, JobInfo, Recovered
 from recovery.retry import Duration, Retry, to_seconds
@@ -140,7 +141,7 @@ class App:
             RuntimeError: Closing would deadlock, because it was called from a job, an effect, a worker's event loop, or
                 a signal handler that interrupted `recover`.
         """
-        scope.reject_in_job(self._sessions, "close()")
+        context.reject_in_job(self._sessions, "close()")
         self._sessions.close()
 
     async def close_async(self) -> None:
@@ -585,7 +586,7 @@ class App:
 
         The result is `None` outside a handler, and also inside an effect, step or `reconcile` lookup.
         """
-        job = scope.job_scope(self._sessions)
+        job = context.job_scope(self._sessions)
         return info_of(job.execution.claim) if job else None
 
     def sleep(self, name: str, duration: Duration | datetime) -> None:
@@ -650,7 +651,7 @@ class App:
             default: The value to return if the timeout passes. Without it, the call raises `WaitTimeoutError`.
         """
         coroutine = self._wait_async("wait_for_async", waits.wait_for, name, timeout, returns, default)
-        return scope.PendingAnswer("wait_for_async", coroutine)
+        return context.PendingAnswer("wait_for_async", coroutine)
 
     def wait_any(self, name: str, sources: Sources, *, timeout: Timeout = None) -> Any:
         """Pause the current job until one of several messages arrives or one of several jobs finishes.
@@ -689,7 +690,7 @@ class App:
             timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
         """
         coroutine = self._wait_async("wait_any_async", self._wait_for_any, name, _listed(sources), timeout)
-        return scope.PendingAnswer("wait_any_async", coroutine)
+        return context.PendingAnswer("wait_any_async", coroutine)
 
     def wait_all(self, name: str, sources: Sources, *, timeout: Timeout = None) -> list[Any]:
         """Pause the current job until all the given jobs have finished and all the given messages have arrived.
@@ -723,7 +724,7 @@ class App:
             timeout: Seconds, a `timedelta`, or a `datetime` with a time zone. By default, the job waits forever.
         """
         coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
-        return scope.PendingAnswer("wait_all_async", coroutine)
+        return context.PendingAnswer("wait_all_async", coroutine)
 
     def _wait_for_any(self, execution: Execution, turn: Turn, name: Any, sources: Any, timeout: Any) -> Steps[Any]:
         if sources == []:
@@ -770,15 +771,15 @@ class App:
         This is the async form of `patched`. If the handler has other tasks, this call lets those tasks replay their
         recorded calls before it decides.
         """
-        return scope.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
+        return context.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
 
     def _wait(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Any:
-        job = scope.require_job(self._sessions, method)
+        job = context.require_job(self._sessions, method)
         return job.call(lambda execution, turn: wait(execution, turn, *arguments))
 
     def _wait_async(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Coroutine[Any, Any, Any]:
-        job = scope.require_job(self._sessions, method)
-        return scope.track(job, method, job.call_async(lambda execution, turn: wait(execution, turn, *arguments)))
+        job = context.require_job(self._sessions, method)
+        return context.track(job, method, job.call_async(lambda execution, turn: wait(execution, turn, *arguments)))
 
     # Inspecting jobs
 
@@ -857,7 +858,7 @@ class App:
         written, but the handlers' other code does run. `progress` is called with the number of jobs checked so far and
         their total.
         """
-        scope.reject_in_job(self._sessions, "check()")
+        context.reject_in_job(self._sessions, "check()")
         with self._without_writing():
             return iter(checking.check(self._sessions, progress))
 
@@ -924,7 +925,7 @@ class App:
             yield finding
 
     def _audit(self, since: Any, until: Any, loop: asyncio.AbstractEventLoop | None) -> list[Finding]:
-        scope.reject_in_job(self._sessions, "audit()")
+        context.reject_in_job(self._sessions, "audit()")
         with self._without_writing():
             return auditing.audit(self._sessions.get(), since, until, loop)
 
@@ -940,7 +941,7 @@ class App:
         Plain handlers run in a thread pool, or in the calling thread if the app's `concurrency` is 1. `async def`
         handlers run on a background event loop.
         """
-        scope.reject_in_job(self._sessions, "recover()")
+        context.reject_in_job(self._sessions, "recover()")
         return Dispatcher(self._sessions, self._concurrency).recover()
 
     async def recover_async(self) -> Recovered:
@@ -951,7 +952,7 @@ class App:
         If the call is cancelled, each job stops at its next effect, step or wait, and a later call or a worker
         continues it.
         """
-        scope.reject_in_job(self._sessions, "recover_async()")
+        context.reject_in_job(self._sessions, "recover_async()")
         worker = Dispatcher(self._sessions, self._concurrency, running_loop())
         try:
             return await in_thread(worker.recover)

@@ -10,11 +10,12 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from journal._core.jobs import intake, reading
-from journal._core.jobs.changes import Ending
-from journal._core.jobs.execution import CODE_REASONS, Execution
-from journal._core.jobs.queue import Claim
-from journal._core.jobs.topics import event_topic
+from journal._core.jobs.changes.endings import Ending
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.topics import event_topic
+from journal._core.jobs.queue import intake
+from journal._core.jobs.queue.claims import Claim
+from journal._core.jobs.running.execution import CODE_REASONS, Execution
 from journal._job_keys import topics_of
 from journal._records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row

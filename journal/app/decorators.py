@@ -15,24 +15,24 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
 from journal._core.effects.protocol import EffectCall, new_call
 from journal._core.effects.steps import StepCall
-from journal._core.jobs import direct
-from journal._core.jobs.calls import JobCall
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.options import LimitUse, Policy
-from journal._core.jobs.replay import QUIET_SECONDS, Turn
-from journal._core.jobs.step_calls import JobStep
-from journal._core.jobs.supervisors import RunTimeoutError
+from journal._core.jobs.model.declarations import LimitUse, Policy
+from journal._core.jobs.running import direct
+from journal._core.jobs.running.branches import QUIET_SECONDS, Turn
+from journal._core.jobs.running.calls import JobCall
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.retries import RunTimeoutError
+from journal._core.jobs.running.step_calls import JobStep
 from journal._core.requests import Context, Log, Steps
 from journal._core.validation import check_function, wrapped_by
 from journal._limits import VALUE_BYTES_MAX
 from journal._masking import hide
 from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
-from journal.app import scope
-from journal.app.functions import Function, is_async, mark_async
+from journal.app import context
 from journal.app.options import Limit, optional_seconds
 from journal.app.registry import Registry
 from journal.app.session import Session, Sessions
+from journal.app.signatures import Function, is_async, mark_async
 from journal.errors import Key, NotPerformed, mark_misuse
 from recovery import Intent
 from recovery.retry import to_seconds
@@ -152,8 +152,8 @@ class StepDefinition:
             in_job = partial(self._call_in_job, run, bound.arguments)
             directly = partial(self._call_directly, run, bound.arguments)
             if function.is_async:
-                return scope.call_async(sessions, function.name, in_job, directly)
-            return scope.call(sessions, in_job, directly)
+                return context.call_async(sessions, function.name, in_job, directly)
+            return context.call(sessions, in_job, directly)
 
         return mark_async(wrapper) if function.is_async else wrapper
 
@@ -182,7 +182,7 @@ class StepDefinition:
 
     def _check_caller(self) -> Steps[None]:
         """Warn if a plain function blocks an event loop. Raise `TypeError` instead if it wraps an `async def`."""
-        if not self._has_warned and not self.function.is_async and scope.current_task() is not None:
+        if not self._has_warned and not self.function.is_async and context.current_task() is not None:
             if any(map(is_async, wrapped_by(self.function.call))):
                 raise TypeError(
                     f"{self.policy.kind} {self.function.name!r} is an async def behind a plain decorator, and was "
@@ -197,7 +197,7 @@ class StepDefinition:
         self._hide_secrets(arguments)
         call = self._new_step(session.ctx, self._key_for(arguments, None), run, arguments)
         yield from self._check_caller()
-        yield from direct.link_nested(session.ctx, self.policy, call.encoded_key, scope.outer_call.get())
+        yield from direct.link_nested(session.ctx, self.policy, call.encoded_key, context.outer_call.get())
         return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
 
     def _call_in_job(
@@ -254,11 +254,11 @@ class StepDefinition:
         """Wrap `run`, so that the calls that it makes are linked to this one."""
 
         def run_plain() -> Any:
-            with scope.inside(self.policy.kind, key):
+            with context.inside(self.policy.kind, key):
                 return run()
 
         async def run_async() -> Any:
-            with scope.inside(self.policy.kind, key):
+            with context.inside(self.policy.kind, key):
                 return await run()
 
         return run_async if self.function.is_async else run_plain
@@ -316,9 +316,9 @@ class EffectDefinition(StepDefinition):
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
         yield from self._check_caller()
-        yield from direct.link_nested(call.ctx, self.policy, call.encoded_key, scope.outer_call.get())
+        yield from direct.link_nested(call.ctx, self.policy, call.encoded_key, context.outer_call.get())
         direct_call = direct.DirectCall(session.app, call, self.policy, encoded, arguments)
-        return (yield from direct_call.run(scope.caller_root(session)))
+        return (yield from direct_call.run(context.caller_root(session)))
 
     def _call_in_job(
         self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
@@ -398,11 +398,11 @@ class EffectDefinition(StepDefinition):
 
     def _new_call(self, ctx: Context, key: Key, run: Any, argument: Callable[[str], Any], request: Any) -> EffectCall:
         def look_up(_: object) -> Any:
-            with scope.inside("effect", key):
+            with context.inside("effect", key):
                 return self._lookup(**{name: argument(name) for name in self._lookup_names})
 
         async def look_up_async(signal: object) -> Any:
-            with scope.inside("effect", key):
+            with context.inside("effect", key):
                 return await look_up(signal)
 
         reconcile = None

@@ -18,12 +18,14 @@ import msgspec
 from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
-from journal._core.jobs import changes, children, messages, reading, waits
-from journal._core.jobs.actions import Action, RecordedAction
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.reading import JobName
-from journal._core.jobs.replay import Turn
-from journal._core.jobs.submissions import Item, Submitter
+from journal._core.jobs.changes import cancelling, messages, resuming
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.reading import JobName
+from journal._core.jobs.running import waits
+from journal._core.jobs.running.actions import Action, RecordedAction
+from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.submissions import Item, Submitter
 from journal._core.log import outbox
 from journal._core.requests import Read, Steps
 from journal._core.validation import check_bool, check_iterable
@@ -31,9 +33,9 @@ from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX
 from journal._records import CallKind, EventRecord, JobRecord, OutboxRow
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, Wakeup
 from journal._store import Reader, Row, Write
-from journal.app import scope
-from journal.app.functions import Function
+from journal.app import context
 from journal.app.session import Session, Sessions
+from journal.app.signatures import Function
 from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError, mark_misuse
 from journal.values import JobInfo
 from recovery.retry import Duration, to_seconds
@@ -51,7 +53,7 @@ _Change = Callable[[Session, Action, reading.Find], Steps[bool]]
 
 def _act(sessions: Sessions, action: _Action[T]) -> T:
     """Run an action that affects jobs. In a handler it counts as a call, so a suspended job cannot take it."""
-    if job := scope.acting_scope(sessions):
+    if job := context.acting_scope(sessions):
         result: T = job.call(partial(action, job.session))
         return result
     session = sessions.get()
@@ -59,7 +61,7 @@ def _act(sessions: Sessions, action: _Action[T]) -> T:
 
 
 async def _act_async(sessions: Sessions, action: _Action[T]) -> T:
-    if job := scope.acting_scope(sessions):
+    if job := context.acting_scope(sessions):
         result: T = await job.call_async(partial(action, job.session))
         return result
     session = await sessions.get_async()
@@ -128,7 +130,7 @@ class Handler(Generic[Operation, Returned, Result]):
         """
         return self._submit([(id, operation)], delay, connection)[0]
 
-    @scope.tracked
+    @context.tracked
     async def submit_async(
         self, operation: Operation, *, id: str | UUID, delay: Duration | datetime | None = None, connection: Any = None
     ) -> Job[Result]:
@@ -151,7 +153,7 @@ class Handler(Generic[Operation, Returned, Result]):
         """
         return self._submit(items, None, connection)
 
-    @scope.tracked
+    @context.tracked
     async def submit_all_async(
         self, items: Iterable[tuple[str | UUID, Operation]], *, connection: Any = None
     ) -> list[Job[Result]]:
@@ -186,7 +188,7 @@ class Handler(Generic[Operation, Returned, Result]):
         hooks, handler = session.handle.hooks, session.app.handlers[self.name]
         is_untyped = hooks.schema.type_codec.type is Any or handler.schedule is not None
         schema = handler.schema if is_untyped else hooks.schema
-        return Submitter(session.ctx, hooks, handler, schema, scope.caller_root(session))
+        return Submitter(session.ctx, hooks, handler, schema, context.caller_root(session))
 
     def _append(
         self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None
@@ -292,7 +294,7 @@ class Job(Generic[Result]):
             TypeError: `timeout` was passed inside a handler.
             RuntimeError: It was called in a job's effect or step, or would block the event loop of a worker.
         """
-        if caller := scope.job_scope(self._sessions):
+        if caller := context.job_scope(self._sessions):
             result: Result = caller.call(partial(self._wait_in_job, caller.session, timeout))
             return result
         deadline, session = self._deadline(timeout), self._sessions.get()
@@ -310,14 +312,14 @@ class Job(Generic[Result]):
                 session.waiters.poll(waiter, row)
                 wakeup.wait(min(seconds, WAIT_SECONDS_MAX))
 
-    @scope.tracked
+    @context.tracked
     async def result_async(self, timeout: Duration | None = None) -> Result:  # noqa: ASYNC109 - as in result
         """Wait until a worker in any process completes the job, and return the handler's return value.
 
         This is the async form of `result`, which lists the errors. `timeout` is in seconds or a `timedelta`, and is not
         allowed inside a handler.
         """
-        if caller := scope.job_scope(self._sessions):
+        if caller := context.job_scope(self._sessions):
             result: Result = await caller.call_async(partial(self._wait_in_job, caller.session, timeout))
             return result
         deadline, session = self._deadline(timeout), await self._sessions.get_async()
@@ -381,7 +383,7 @@ class Job(Generic[Result]):
         self._sessions.enqueue(connection, entry)
         return True
 
-    @scope.tracked
+    @context.tracked
     async def deliver_async(
         self, name: str, value: Any = None, *, id: str | UUID | None = None, connection: Any = None
     ) -> bool:
@@ -429,7 +431,7 @@ class Job(Generic[Result]):
         """
         return self._change("retry", partial(_retry, accept_changes))
 
-    @scope.tracked
+    @context.tracked
     async def retry_async(self, *, accept_changes: bool = False) -> bool:
         """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
 
@@ -450,7 +452,7 @@ class Job(Generic[Result]):
         """
         return self._change("cancel", partial(_cancel, reason, children))
 
-    @scope.tracked
+    @context.tracked
     async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
         """Cancel the job, so that it starts no more effects. Return `False` if there was nothing to cancel.
 
@@ -471,9 +473,9 @@ class Job(Generic[Result]):
             return await caller.session.run_async(action(caller.session, caller.execution, None))
         return await _act_async(self._sessions, action)
 
-    def _own_scope(self) -> scope.JobScope | None:
+    def _own_scope(self) -> context.JobScope | None:
         """Return the caller's scope if it is this very job, which may change itself even while it is being suspended."""
-        caller = scope.acting_scope(self._sessions)
+        caller = context.acting_scope(self._sessions)
         if caller is not None and (caller.execution.job.handler, caller.execution.job.op_id) == (self.handler, self.id):
             return caller
         return None
@@ -505,7 +507,7 @@ class Job(Generic[Result]):
         return row
 
     def _deadline(self, timeout: Duration | None) -> float:
-        scope.reject_in_call(self._sessions, "result()")
+        context.reject_in_call(self._sessions, "result()")
         return math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
 
     def _time_to_wait(self, row: Row[JobRecord], deadline: float) -> float:
@@ -565,7 +567,7 @@ def _retry(accept_changes: Any, session: Session, action: Action, find: reading.
     at = session.ctx.now()
 
     def decide(reader: Reader) -> tuple[Write, bool]:
-        write = changes.retry_write(find(reader), at, accept_changes, None, None)
+        write = resuming.retry_write(find(reader), at, accept_changes, None, None)
         return write, bool(write.records)
 
     return action.commit(decide)
@@ -575,11 +577,11 @@ def _cancel(reason: Any, with_children: Any, session: Session, action: Action, f
     check_bool(with_children, "children")
     reason = check_name(reason, "reason", REASON_BYTES_MAX, empty=True)
     if with_children:
-        return children.cancel_with_children(session.ctx, find, reason)
+        return cancelling.cancel_with_children(session.ctx, find, reason)
     at = session.ctx.now()
 
     def decide(reader: Reader) -> tuple[Write, bool]:
-        write = changes.cancel_write(reader, find(reader), at, reason, None)
+        write = cancelling.cancel_write(reader, find(reader), at, reason, None)
         return write, bool(write.records)
 
     return action.commit(decide)

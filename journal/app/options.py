@@ -11,10 +11,10 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from journal._codec.keys import check_name
-from journal._core.jobs.options import Bounds, Debounce, ScheduleSpec
-from journal._core.maintenance.retention import Periods
+from journal._core.jobs.model.declarations import Bounds, Debounce, ScheduleSpec
+from journal._core.removal.retention import Periods
 from journal._core.validation import check_bool, check_int, nanoseconds
-from journal.app.functions import NAME_BYTES_MAX, is_async
+from journal.app.signatures import NAME_BYTES_MAX, is_async
 from recovery.retry import Duration, Retry, to_seconds
 
 

@@ -9,13 +9,13 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
-from journal._core.jobs.options import HandlerSpec, LimitUse, Policy, declaration, limit_declaration
+from journal._core.jobs.model.declarations import HandlerSpec, LimitUse, Policy, declaration, limit_declaration
 from journal._core.log.schemas import Schema
-from journal._core.maintenance.retention import Periods
+from journal._core.removal.retention import Periods
 from journal._core.requests import Context
 from journal._records import EffectRow
-from journal.app.functions import Function
 from journal.app.options import Limit
+from journal.app.signatures import Function
 from journal.values import JobInfo
 
 

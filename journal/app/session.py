@@ -14,9 +14,10 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from journal._core.jobs import intake, permits, schedules
-from journal._core.jobs.options import AppContext
-from journal._core.jobs.reading import info_of
+from journal._core.jobs.limits import permits
+from journal._core.jobs.model.declarations import AppContext
+from journal._core.jobs.model.reading import info_of
+from journal._core.jobs.queue import intake, schedules
 from journal._core.requests import Steps
 from journal._records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
@@ -26,7 +27,7 @@ from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, ca
 from journal._store import CLOSED, RESTORED_KEY, Decision, Row
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
-from journal.app.waiters import Waiters
+from journal.app.results import Waiters
 from journal.errors import CorruptRecordError, error_text
 from journal.sync import Journal
 from journal.values import JobInfo

@@ -22,7 +22,7 @@ import typer
 
 from journal import Journal, JournalError, LogEntry
 from journal._codec.keys import key_text
-from journal._core.maintenance.entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
+from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal.cli import common
 from journal.cli.progress import ProgressCallback, ignore_progress, progress
 from journal.cli.worker import import_app

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from journal import App, Finding
-from journal._core.maintenance.failures import mask_varying
+from journal._core.reports.failures import mask_varying
 from journal.app.worker.process import stop_signals
 from journal.cli.common import EXIT_FOUND, AsJson, fail, format_count, handle_errors, print_json, print_line
 from journal.cli.progress import counted_progress

@@ -9,7 +9,7 @@ from typing import Final
 from journal import App
 from journal._core.validation import to_deadline
 from journal.admin import Admin
-from journal.app.scope import reject_in_job
+from journal.app.context import reject_in_job
 from journal.app.worker.dispatcher import Dispatcher
 
 _NANOSECONDS: Final = 1_000_000_000

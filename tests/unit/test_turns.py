@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal._core.jobs.replay import Replay, Turn
+from journal._core.jobs.running.branches import Replay, Turn
 
 
 @pytest.fixture

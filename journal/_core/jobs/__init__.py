@@ -1,5 +1,14 @@
 """Jobs: the rules by which handlers run. `journal.app` adds the threads and calls the application's code.
 
+Each folder imports only from those below it:
+
+    services  a worker's background duties
+    running   one execution of a handler, and its calls
+    queue     schedules, the intake of new jobs, and claims
+    changes   endings, cancellations, retries, messages and late outcomes
+    limits    concurrency and rate limits, and pauses
+    model     declarations, the state machine, and reading
+
 A job's state is its last `JobRecord`. Every change appends a record, and conflicts if the job has changed since it was
 read. `journal._job_keys` derives these tables from the records:
 
@@ -19,15 +28,15 @@ read. `journal._job_keys` derives these tables from the records:
 
 One job, from start to end:
 
-1. `submissions` appends an operation. The job now exists, but has no record. It is in its handler's *backlog*.
-2. If the handler has `ordered_by` or `priority`, `intake` records the job, in `READY` or behind others of its group.
-3. `queue` chooses the job, from `READY` or straight from the backlog, and *claims* it: the job is now in `CLAIMS`.
-4. An `execution` loads the job's `history` and the handler runs. `calls`, `step_calls`, `waits` and `actions` record
+1. `running.submissions` appends an operation. The job now exists, but has no record. It is in its handler's *backlog*.
+2. If the handler has `ordered_by` or `priority`, `queue.intake` records the job, in `READY` or behind others.
+3. `queue.claims` chooses the job, from `READY` or from the backlog, and *claims* it: the job is now in `CLAIMS`.
+4. A `running.execution` loads the job's history and the handler runs. The other modules of `running` record
    each of its calls in `CALLS`. Each of those commits conflicts unless the claim is still the job's last record, so no
    effect starts after a cancellation or a takeover.
-5. The handler has to wait. `changes` ends the execution, which puts the job into `TIMERS` and `WAITERS`.
-6. The commit that changes one of its topics, or one of the `sweeps`, wakes the job. It is in `READY` again.
-7. The job is claimed again and the handler runs from the top. `replay` keeps it on the recorded path.
-8. The handler returns. `changes` records the result, and wakes the next job of the group and any job that waits for it.
-9. With `retention`, `maintenance.retention` later deletes the job and its operation, and leaves a tombstone for its ID.
+5. The handler has to wait. `changes.endings` ends the execution, which puts the job into `TIMERS` and `WAITERS`.
+6. The commit that changes one of its topics, or one of the `services`, wakes the job. It is in `READY` again.
+7. The job is claimed again and the handler runs from the top. `running.branches` keeps it on the recorded path.
+8. The handler returns. `changes.endings` records the result, and wakes the next job of the group and any waiters.
+9. With `retention`, `removal.retention` later deletes the job and its operation, and leaves a tombstone for its ID.
 """

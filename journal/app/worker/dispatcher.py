@@ -13,15 +13,17 @@ import time
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
-from journal._core.jobs import changes, reading, sweeps
-from journal._core.jobs.options import POLL_SECONDS
-from journal._core.jobs.queue import Queue, Result
+from journal._core.jobs.changes.endings import end_execution, end_quickly, release
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.queue.claims import Queue, Result
+from journal._core.jobs.services import timers
 from journal._job_keys import key_of
 from journal._records import JobRecord
 from journal._runtime.threads import Wakeup
 from journal._store import TIME_MAX, Conflict, Decision, Row, Write
+from journal.app.results import RESULT_STATUSES
 from journal.app.session import Session, Sessions
-from journal.app.waiters import RESULT_STATUSES
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Services
 from journal.app.worker.slots import Ended, Slots, Task
@@ -128,7 +130,7 @@ class Dispatcher:
     def next_due(self, *, with_ticks: bool) -> int | None:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""
         shift = self._current_shift()
-        times = [sweeps.next_timer(shift.session.ctx.store) or TIME_MAX, *shift.queue.blocked.values()]
+        times = [timers.next_timer(shift.session.ctx.store) or TIME_MAX, *shift.queue.blocked.values()]
         if with_ticks:
             times.append(shift.duties.next_tick_at())
         return None if min(times) == TIME_MAX else min(times)
@@ -272,7 +274,7 @@ class Dispatcher:
             session, runner = ended.task.session, ended.task.runner
             is_current = self._shift is not None and session is self._shift.session
             if is_current and runner is not None and ended.ending is not None:
-                self._endings[ended] = changes.end_quickly(runner.execution.claim, ended.ending, session.ctx.now())
+                self._endings[ended] = end_quickly(runner.execution.claim, ended.ending, session.ctx.now())
             else:
                 session.executing.discard(ended.task.position)
             if ended.error is not None:
@@ -306,7 +308,7 @@ class Dispatcher:
     def _after_ending(self, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner
         if isinstance(result, Conflict) and isinstance(write, Write) and runner and ended.ending:
-            self._endings[ended] = changes.end_execution(runner.execution.claim, ended.ending, session.ctx.now())
+            self._endings[ended] = end_execution(runner.execution.claim, ended.ending, session.ctx.now())
             return
         if isinstance(result, BaseException):
             self._report(result)
@@ -369,7 +371,7 @@ class Dispatcher:
     def _release(self, tasks: list[Task]) -> None:
         for task in tasks:
             if task.runner is not None:
-                self._slots.abandon(task, changes.release(task.runner.execution.job))
+                self._slots.abandon(task, release(task.runner.execution.job))
 
     def _commit_endings(self, shift: _Shift) -> None:
         self._collect()

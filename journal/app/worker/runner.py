@@ -9,17 +9,17 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, cast
 
 from journal._codec.payloads import ValueRejectedError
-from journal._core.jobs.changes import Ending, end_execution
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.queue import Claim
-from journal._core.jobs.reading import info_of
-from journal._core.jobs.replay import QUIET_SECONDS, TIMER_SECONDS
+from journal._core.jobs.changes.endings import Ending, end_execution
+from journal._core.jobs.model.reading import info_of
+from journal._core.jobs.queue.claims import Claim
+from journal._core.jobs.running.branches import QUIET_SECONDS, TIMER_SECONDS
+from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
 from journal._core.validation import describe_mistake
 from journal._job_keys import Topic
 from journal._limits import VALUE_BYTES_MAX
 from journal._runtime.threads import call_on_loop
-from journal.app.scope import JobScope, enter_job
+from journal.app.context import JobScope, enter_job
 from journal.app.session import Session, Sessions
 from journal.app.tasks import Task, application_function, describe_task
 from journal.errors import error_text, mark_misuse, traceback_text

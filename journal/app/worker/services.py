@@ -11,12 +11,15 @@ from functools import partial
 from typing import Any, Final, cast
 
 from journal import _job_keys as keys, _store as store
-from journal._core.jobs import late_successes, reading, sweeps
-from journal._core.jobs.options import POLL_SECONDS
-from journal._core.jobs.queue import Queue
-from journal._core.jobs.schedules import Ticker
+from journal._core.jobs.changes import late_outcomes
+from journal._core.jobs.limits import permits
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.queue.claims import Queue
+from journal._core.jobs.queue.schedules import Ticker
+from journal._core.jobs.services import deployments, lookups, rescue, timers, topics
 from journal._core.log import outbox
-from journal._core.maintenance.retention import Retention
+from journal._core.removal.retention import Retention
 from journal._core.requests import Steps, unconfirmed
 from journal._limits import RECONCILE_TIMEOUT_SECONDS
 from journal._records import WorkerRow
@@ -76,7 +79,7 @@ class Services:
             session.schedule_starts,
             is_background=is_background,
         )
-        self._poller = sweeps.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
+        self._poller = topics.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
         self._effects = frozenset(session.registry.effects())
         self._row_key = store.WORKERS + store.pack_u64(queue.worker)
         self._listed: dict[int, WorkerRow] = {}
@@ -149,7 +152,7 @@ class Services:
         due_at = self._queue.next_timer_at
         if due_at > self._ctx.now():
             return False
-        has_fired = self._sweep(sweeps.fire_timers(self._session.app))
+        has_fired = self._sweep(timers.fire_timers(self._session.app))
         self._session.handle.read(self._queue.read_next_timer, set())
         if not has_fired:  # Another worker was first.
             self._queue.invalidate()
@@ -184,14 +187,14 @@ class Services:
         if self._ctx.postponed:
             session.handle.commit_unsent()
         with session.claim_lock:
-            has_rescued = self._sweep(sweeps.rescue(self._ctx, self._queue.handlers, session.executing_by_owner))
+            has_rescued = self._sweep(rescue.rescue(self._ctx, self._queue.handlers, session.executing_by_owner))
         if session.app.limits:
-            has_rescued |= self._sweep(sweeps.free_slots_of_dead_owners(session.app))
+            has_rescued |= self._sweep(permits.free_slots_of_dead_owners(session.app))
         return has_rescued
 
     def apply_late_successes(self) -> bool:
         """Settle the effects whose owners reported a success after they had been given up."""
-        has_applied = self._session.run(unconfirmed(late_successes.apply_all(self._ctx)))
+        has_applied = self._session.run(unconfirmed(late_outcomes.apply_all(self._ctx)))
         if has_applied:
             self._queue.invalidate()
         return has_applied
@@ -202,13 +205,13 @@ class Services:
 
     def review_limits(self) -> bool:
         """Apply this app's bounds to the limits for which jobs are waiting."""
-        self._sweep(sweeps.review_limits(self._session.app))
+        self._sweep(deployments.review_limits(self._session.app))
         return False
 
     def wake_stranded(self) -> bool:
         """Wake the jobs that wait for something that the code no longer has: at the start, and after a worker ends."""
         if self._may_have_stranded:
-            self._sweep(sweeps.wake_stranded(self._session.app, self._queue.handlers))
+            self._sweep(deployments.wake_stranded(self._session.app, self._queue.handlers))
             self._may_have_stranded = False
         return False
 
@@ -224,7 +227,7 @@ class Services:
             return False
         self._has_lookups = False
         with session.claim_lock:
-            rows = session.run(unconfirmed(sweeps.due_lookups(self._ctx, self._effects, free, session.executing)))
+            rows = session.run(unconfirmed(lookups.due_lookups(self._ctx, self._effects, free, session.executing)))
             for row in rows:
                 effect = cast("EffectDefinition", session.registry.callees[row.record.name])
                 is_async = effect.function.is_async
@@ -309,7 +312,7 @@ class Services:
             return False
         workers = self._session.handle.read(reading.read_workers)
         lanes = [lane for lane, worker in self._queue.foreign_lanes.items() if worker not in workers]
-        return any([self._sweep(sweeps.unassign(self._ctx, lane)) for lane in lanes])  # noqa: C419 - all must run
+        return any([self._sweep(deployments.unassign(self._ctx, lane)) for lane in lanes])  # noqa: C419 - all must run
 
     def expire(self, retention: Retention) -> bool:
         """Delete what has expired. A background worker does one batch at a time."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from journal._core.jobs.changes import Ending
+from journal._core.jobs.changes.endings import Ending
 from journal._job_keys import DEATHS_OF_SUSPECT
 from journal._masking import start_hiding
 from journal._runtime.threads import ThreadCall

@@ -18,8 +18,8 @@ from journal import App, Effect, EffectUnresolvedError, NotPerformed, current_at
 from journal._codec.keys import encode_key
 from journal._core.effects import ledger
 from journal.app.decorators import allow_large_result
-from journal.app.functions import Function, is_async
 from journal.app.options import exception_types
+from journal.app.signatures import Function, is_async
 from journal.contrib.langgraph import _outcomes
 
 P = ParamSpec("P")

@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import App, Retry
-from journal._core.jobs import reading
+from journal._core.jobs.model import reading
 from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.incident import handler_of

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed
-from journal._core.jobs.states import supersede
-from journal._core.jobs.topics import Inbox
+from journal._core.jobs.model.states import supersede
+from journal._core.jobs.model.topics import Inbox
 from journal._core.log import append
 from journal._job_keys import JOB_STATUSES, JOBS, name_key
 from journal._store import Pending, Row, prefix_end

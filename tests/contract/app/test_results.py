@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from journal import App, JobCancelledError, JobNotFoundError, JournalClosedError
-from journal._core.jobs.options import POLL_SECONDS
+from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal.admin import Admin
 from journal.app import handlers as jobs
 from tests.support.apps import Service, by_order

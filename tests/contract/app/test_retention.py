@@ -26,8 +26,11 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from journal._core.jobs import children, intake, late_successes, reading, recording
-from journal._core.maintenance import deletion, expiry, retention
+from journal._core.jobs.changes import cancelling, late_outcomes
+from journal._core.jobs.model import reading
+from journal._core.jobs.queue import intake
+from journal._core.jobs.running import recording
+from journal._core.removal import deletion, expiry, retention
 from journal._records import LATE, VIA_RESOLVE, EffectEntry
 from journal._storage.lmdb.format import log_key
 from journal.admin import Admin
@@ -347,7 +350,7 @@ def test_cancel_reaches_a_grandchild_below_a_finished_child(shop: Shop, before: 
     middle = shop.handler(lambda _: leaves.submit(1, id="leaf").id, "middle")
     (root,) = submit(shop.handler(lambda _: [middle.submit(1, id="middle").id, shop.app.wait_for("go")]), "root")
     shop.recover(0, MONTH)
-    before(children, "cancel_descendants", shop.expire)
+    before(cancelling, "cancel_descendants", shop.expire)
 
     assert root.cancel(children=True)
 
@@ -522,8 +525,8 @@ def test_known_duplicate_is_kept_until_it_is_acknowledged(shop: Shop) -> None:
 
     shop.recover(MONTH)
     assert Admin(j).status().duplicates == 1
-    (late,) = late_successes.read_pending(j._store)
-    j._run(write for write in [late_successes.mark(late, VIA_RESOLVE)])
+    (late,) = late_outcomes.read_pending(j._store)
+    j._run(write for write in [late_outcomes.mark(late, VIA_RESOLVE)])
     shop.recover()
 
     assert shop.kinds() == {}

@@ -13,7 +13,7 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from journal._core.maintenance import resolution
+from journal._core.operator import resolution
 from journal._store import OwnerStatus, Row
 from journal.admin import Admin
 from tests.support.apps import CHARGE, DAY, Deploy, Service, by_order, status

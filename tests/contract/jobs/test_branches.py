@@ -14,8 +14,8 @@ import anyio
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed, Retry
-from journal._core.jobs import replay
-from journal.app import scope
+from journal._core.jobs.running import branches
+from journal.app import context
 from journal.app.worker import runner
 from tests.support.service import COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -495,8 +495,8 @@ def test_other_async_calls_must_be_awaited_too(site: Site, app: App, method: str
 def test_handler_that_keeps_catching_its_suspension_is_parked(
     site: Site, monkeypatch: pytest.MonkeyPatch, is_async: bool
 ) -> None:
-    monkeypatch.setattr(scope, "_LOOP_SECONDS", 0)
-    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(context, "_LOOP_SECONDS", 0)
+    monkeypatch.setattr(context, "_LOOP_PAUSE_SECONDS", 0.01)
     app = site.deploy(concurrency=2)
     may_end, has_ended = threading.Event(), threading.Event()
 
@@ -556,7 +556,7 @@ def test_call_after_a_short_asyncio_sleep_is_not_dropped(site: Site, app: App, s
 def test_job_is_parked_instead_of_dropping_a_sleeping_task(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, style: str, seconds: float
 ) -> None:
-    monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    monkeypatch.setattr(branches, "TIMER_SECONDS", 0.02)
     remind = site.async_effect("remind")
     tasks = []
 
@@ -590,7 +590,7 @@ def test_job_is_parked_instead_of_dropping_a_sleeping_task(
 def test_sleeping_task_that_loses_no_call_does_not_park_the_job(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, style: str, waits: bool
 ) -> None:
-    monkeypatch.setattr(replay, "TIMER_SECONDS", 0.02)
+    monkeypatch.setattr(branches, "TIMER_SECONDS", 0.02)
     charge = site.async_effect("charge")
     tasks = []
 
@@ -730,7 +730,7 @@ def test_suspension_of_a_task_that_is_never_awaited_is_not_logged(
 def test_recover_returns_if_a_handler_keeps_catching_the_suspension_of_new_branches(
     site: Site, monkeypatch: pytest.MonkeyPatch, branch: str
 ) -> None:
-    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(context, "_LOOP_PAUSE_SECONDS", 0.01)
     if branch == "thread":
         monkeypatch.setattr(runner, "_STUCK_SECONDS", 0.05)
     app = site.deploy(concurrency=2)
@@ -762,8 +762,8 @@ def test_recover_returns_if_a_handler_keeps_catching_the_suspension_of_new_branc
 def test_job_is_parked_while_its_handler_loops_in_the_thread_of_recover(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scope, "_LOOP_SECONDS", 0)
-    monkeypatch.setattr(scope, "_LOOP_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(context, "_LOOP_SECONDS", 0)
+    monkeypatch.setattr(context, "_LOOP_PAUSE_SECONDS", 0.01)
     may_end = threading.Event()
 
     @app.handler

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import App, InvalidCompactionError, JobCancelledError, JobConflictError, JobNotFoundError, Retry
-from journal._core.jobs import children
+from journal._core.jobs.changes import cancelling
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import wait_until
@@ -241,7 +241,7 @@ def test_worker_finishes_a_cancellation_whose_caller_died(
 ) -> None:
     family(site)
     with monkeypatch.context() as patch:
-        patch.setattr(children, "cancel_descendants", raising(Boom()))
+        patch.setattr(cancelling, "cancel_descendants", raising(Boom()))
         with pytest.raises(Boom):
             site.admin.cancel("node", "r", children=True, **BY)
     site.recover()

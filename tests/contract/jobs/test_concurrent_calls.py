@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed
-from journal._core.jobs import calls
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.replay import Replay
+from journal._core.jobs.running import calls
+from journal._core.jobs.running.branches import Replay
+from journal._core.jobs.running.execution import Execution
 from tests.support.races import Races
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub

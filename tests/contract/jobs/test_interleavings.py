@@ -8,11 +8,15 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed, Retry
-from journal._core.jobs import calls, changes, children, intake, schedules, sweeps, topics, waits
-from journal._core.jobs.calls import JobCall
-from journal._core.jobs.queue import Queue
+from journal._core.jobs.changes import cancelling, endings
+from journal._core.jobs.model import topics
+from journal._core.jobs.queue import intake, schedules
+from journal._core.jobs.queue.claims import Queue
+from journal._core.jobs.running import calls, waits
+from journal._core.jobs.running.calls import JobCall
+from journal._core.jobs.services import timers
 from journal._core.log import append
-from journal._core.maintenance import monitoring
+from journal._core.reports import details
 from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY
 from tests.support.races import Races
@@ -32,7 +36,7 @@ def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app:
 
 def test_wait_all_sees_a_value_that_arrives_while_the_job_is_suspended(app: App, races: Races) -> None:
     job = app.handler(name="fulfil")(lambda _: app.wait_all("all", ["approval"])).submit(1, id="a")
-    races.before(changes, "end_quickly", lambda: job.deliver("approval"))
+    races.before(endings, "end_quickly", lambda: job.deliver("approval"))
     app.recover()
 
     assert job.result(0) == ["approval"]
@@ -47,7 +51,7 @@ def test_wait_all_sees_a_job_that_finishes_while_the_sources_are_checked(
     job = app.handler(name="fulfil")(lambda _: len(app.wait_all("all", [first, second]))).submit(1, id="a")
     app.recover()
     first.cancel()
-    races.after(sweeps, "_find_missing_source", second.cancel)
+    races.after(timers, "_find_missing_source", second.cancel)
     app.recover()
     app.recover()
 
@@ -58,7 +62,7 @@ def test_job_that_is_cancelled_while_its_timer_fires_stays_cancelled(site: Site,
     mail = site.effect("mail")
     job = app.handler(name="remind")(lambda _: [app.sleep("nap", 60), mail()]).submit(1, id="a")
     site.recover()
-    races.before(sweeps, "combine", job.cancel)
+    races.before(timers, "combine", job.cancel)
     site.recover(after=60)
 
     assert (job.info().status, site.done) == ("cancelled", [])
@@ -68,7 +72,7 @@ def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) 
     pack = app.handler(name="pack")(lambda _: None)
     job = app.handler(name="fulfil")(lambda _: pack.submit(1, id="c", delay=DAY).result()).submit(1, id="a")
     app.recover()
-    races.after(children, "_read_children", app.recover)
+    races.after(cancelling, "_read_children", app.recover)
 
     assert job.cancel(children=True)
     assert [each.status for each in app.jobs()] == ["cancelled"] * 2
@@ -144,7 +148,7 @@ def test_job_that_expires_while_it_is_shown_has_a_shorter_timeline(path: Any, ra
         app.handler(name="fulfil")(lambda _: "done").submit(1, id="a")
         site.recover()
         whole = site.admin.job("fulfil", "a").timeline
-        races.before(monitoring, "read_versions", lambda: site.recover(after=2 * DAY))
+        races.before(details, "read_versions", lambda: site.recover(after=2 * DAY))
 
         assert site.admin.job("fulfil", "a").timeline == [whole[0], whole[-1]]
 

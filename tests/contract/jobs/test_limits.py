@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
-from journal._core.jobs import permits
+from journal._core.jobs.limits import permits
 from journal.admin import Admin
 from journal.app.worker import services
 from tests.support.apps import DAY

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
-from journal._core.jobs import lanes, queue
+from journal._core.jobs.queue import claims, lanes
 from journal.app.worker import services
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
@@ -319,7 +319,7 @@ def test_handlers_take_turns_beyond_the_first_page_of_ready_jobs(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "POLL_SECONDS", 3600)
-    for module in (lanes, queue):
+    for module in (lanes, claims):
         monkeypatch.setattr(module, "PAGE_JOBS", 2)
 
     @app.handler

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import App, JournalBusyError, Retry
-from journal._core.jobs import intake
+from journal._core.jobs.queue import intake
 from journal.app.worker import runner, services
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub

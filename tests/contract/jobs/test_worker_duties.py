@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 import journal
 from journal import App, CorruptRecordError, EffectUnresolvedError, JournalBusyError, NotPerformed
-from journal._core.jobs import lanes, reading, sweeps
-from journal._core.jobs.queue import Queue
+from journal._core.jobs.model import reading
+from journal._core.jobs.queue import lanes
+from journal._core.jobs.queue.claims import Queue
+from journal._core.jobs.services import lookups
 from journal._job_keys import TIMERS
 from journal.app.worker import dispatcher, services
 from tests.support.lmdb_files import read_rows, write_rows
@@ -223,7 +225,7 @@ def test_lookup_in_progress_is_not_started_again(site: Site, monkeypatch: pytest
     charge.reconcile(find)
     with pytest.raises(EffectUnresolvedError):
         charge(1)
-    monkeypatch.setattr(sweeps, "due_lookups", searches := Stub(sweeps.due_lookups))
+    monkeypatch.setattr(lookups, "due_lookups", searches := Stub(lookups.due_lookups))
     site.recover()
 
     assert (charge(1), site.done) == ("found", ["lookup"])

@@ -20,7 +20,7 @@ from journal import (
     JournalFullError,
 )
 from journal._core.log import append
-from journal._core.maintenance import pruning
+from journal._core.removal import pruning
 from journal._records import CompactionRecord, DeletionRow
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key

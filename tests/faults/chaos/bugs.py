@@ -4,7 +4,7 @@ from typing import Any, Final
 from unittest import mock
 
 from journal import App, Found, NotPerformed
-from journal._core.jobs.supervisors import AppCall
+from journal._core.jobs.running.retries import AppCall
 from tests.faults.simulation.bugs import JOB_BUGS, Bug
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerformed, Reducer
-from journal._core.maintenance import pruning
+from journal._core.removal import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import crash
 from tests.faults.crash.support.recipient import Kind

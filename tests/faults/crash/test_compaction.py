@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed, CompactedCursorError
-from journal._core.maintenance import compaction
+from journal._core.removal import compaction
 from journal._store import DELETIONS, scan_all
 from tests.faults.crash.support.injection import CrashInjector
 from tests.faults.crash.support.processes import Process, Processes, receive_from_parent, send_to_parent

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from journal import JobInfo
-from journal._core.maintenance import retention
+from journal._core.removal import retention
 from journal._storage.lmdb.store import LmdbStore
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around

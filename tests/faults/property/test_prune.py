@@ -22,7 +22,7 @@ from journal import (
     NotPerformed,
     Uncertain,
 )
-from journal._core.maintenance import pruning
+from journal._core.removal import pruning
 from tests.support.stubs import START, Boom, Stub
 
 EXAMPLE_COUNT = {"deep": 1_000, "quick": 15}.get(os.environ.get("HYPOTHESIS_PROFILE", ""), 25)

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from journal import JournalError, current_attempt
 from journal._codec.keys import decode_key
-from journal._core.jobs import late_successes
-from journal._core.jobs.schedules import _ChangedError
-from journal._core.jobs.waits import _ValueArrived
+from journal._core.jobs.changes import late_outcomes
+from journal._core.jobs.queue.schedules import _ChangedError
+from journal._core.jobs.running.waits import _ValueArrived
 from journal._core.requests import Suspended
 from journal._records import (
     ACCEPTED,
@@ -275,7 +275,7 @@ class Audit:
         """Check that an effect is settled, and that its recipient has it if it is accepted."""
         history, recipient = self.history(key), self.sim.recipients[key]
         self.sim.check(history and history[-1].phase in SETTLED, "effect is not settled", key)
-        is_decided = history and history[-1].via is VIA_RESOLVE and history[-1].reason != late_successes.REASON
+        is_decided = history and history[-1].via is VIA_RESOLVE and history[-1].reason != late_outcomes.REASON
         if history and history[-1].phase is ACCEPTED and not is_decided:
             is_delivered = recipient.deliveries and history[-1].proof == msgspec.json.encode(recipient.proof)
             self.sim.check(is_delivered, "accepted effect was not delivered", key)

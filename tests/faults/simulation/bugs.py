@@ -11,11 +11,15 @@ from journal import _job_keys as keys
 from journal._core import recover as recovery
 from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
-from journal._core.jobs import changes as jobs, history, reading, sweeps, topics
-from journal._core.jobs.execution import Execution
-from journal._core.jobs.limits import Count, Counts
-from journal._core.jobs.permits import Permit
-from journal._core.jobs.replay import Replay
+from journal._core.jobs.changes import endings
+from journal._core.jobs.limits import permits
+from journal._core.jobs.limits.limits import Count, Counts
+from journal._core.jobs.limits.permits import Permit
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.running import history
+from journal._core.jobs.running.branches import Replay
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.services import rescue
 from journal._core.requests import Acquire, Run
 from journal._records import VIA_RECONCILE, VIA_RUN, Via
 from journal._store import Write
@@ -118,7 +122,7 @@ JOB_BUGS: Final = {
         topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}
     ),
     "cancelled intent stays open": Bug(
-        jobs,
+        endings,
         "_unsettled_effects",
         _do_nothing,
         "not reconciled",
@@ -132,14 +136,14 @@ JOB_BUGS: Final = {
         {"application-raises": 0.6, "deploys": True, "calls": 7},
     ),
     "live claim is taken": Bug(reading, "is_alive", lambda *_, **__: False, "live worker"),
-    "one owner stands for all": Bug(sweeps, "rescue", _rescue_by_first_owner, "live worker", _CROWD),
+    "one owner stands for all": Bug(rescue, "rescue", _rescue_by_first_owner, "live worker", _CROWD),
     "path is not checked": Bug(
         Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),
     "intent is not guarded by its limits": Bug(Permit, "guards", _without_limits, "exceeded|not counted", _LIMITED),
     "limit has no bound": Bug(Count, "room", lambda *_: 1, "exceeded", _LIMITED),
     "freed slot wakes no job": Bug(Counts, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
-    "dead owner keeps its slots": Bug(sweeps, "_free_slots", lambda *_: Write(), "neglect|stranded|freed", _LIMITED),
+    "dead owner keeps its slots": Bug(permits, "_free_slots", lambda *_: Write(), "neglect|stranded|freed", _LIMITED),
     "pause is ignored": Bug(
         Permit,
         "taker",

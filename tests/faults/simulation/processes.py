@@ -21,7 +21,7 @@ from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool
 from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass
-from journal.app import scope, session, waiters
+from journal.app import context, results, session
 from journal.app.worker import dispatcher as worker
 from recovery.window import Window
 from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, RLock, Thread, Wakeup, pause
@@ -223,7 +223,7 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
             patch.setattr(handle, name, newest_process)
         for module in (handle, sync_driver):
             patch.setattr(module, "Wakeup", Wakeup)
-        for module in (driver, singleflight, sync_driver, scope, session, waiters, worker):
+        for module in (driver, singleflight, sync_driver, context, session, results, worker):
             patch.setattr(module, "threading", threading)
         patch.setattr(session, "random", sim.random)
         patch.setattr(worker, "Wakeup", PollingWakeup)

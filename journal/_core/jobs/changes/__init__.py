@@ -1,0 +1,8 @@
+"""The changes to a job that need no application code. Workers, operators and other jobs all make them.
+
+endings        ends an execution: the job completes, waits, is parked or is released
+cancelling     cancels a job, its descendants, or all jobs of a retired handler
+resuming       resumes a job after an operator's retry, or after the resolution of an effect
+messages       delivers a message, and wakes the job that waits for it
+late_outcomes  applies an outcome that arrived after its attempt had been given up
+"""

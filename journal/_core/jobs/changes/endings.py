@@ -1,0 +1,201 @@
+"""Ending an execution: the job completes, waits, is parked or is released."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from journal import _job_keys as keys, _records as records, _store as store
+from journal._core.effects.ledger import is_open, may_still_happen, read_effect
+from journal._core.jobs.limits.limits import Counts, has_just_joined
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.model.states import JobEvent, change, combine, fresh_budgets, supersede
+from journal._job_keys import JOBS, Topic, key_of
+from journal._records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
+from journal._store import WATCHED, Decision, Reader, Row, Write
+from recovery.retry import Retry
+
+
+class Ending(msgspec.Struct, frozen=True, kw_only=True):
+    """How an execution ends. Apart from these attributes, the fields are those of `JobRecord`.
+
+    Attributes:
+        failures: The new count, or `None` to keep it.
+        is_settled: Whether every effect of the job is known to have a final outcome.
+        used_values: The positions of the delivered values that cannot end a wait. See `Inbox.used`.
+        has_used_reservations: Whether the execution made the limited call for which the job was woken.
+    """
+
+    event: JobEvent
+    reason: WaitReason | ParkReason | None = None
+    error: str | None = None
+    traceback: str | None = None
+    result: bytes | None = None
+    due_at: int | None = None
+    effect: bytes | None = None
+    wait: str | None = None
+    topics: tuple[bytes, ...] = ()
+    gather: bytes | None = None
+    needs: tuple[bytes, ...] = ()
+    limited_since: int = 0
+    requires: tuple[str, ...] = ()
+    assignee: int = 0
+    deaths: int = 0
+    has_stalled: bool = False
+    divergence: records.Divergence | None = None
+    failures: int | None = None
+    is_settled: bool = False
+    used_values: frozenset[int] = frozenset()
+    has_used_reservations: bool = False
+
+
+_STORED_FIELDS: Final = Ending.__struct_fields__[1 : Ending.__struct_fields__.index("failures")]
+
+
+def release(job: JobRecord) -> Ending:
+    """Return the ending that gives up a claim without having learned anything about the job."""
+    return Ending(event="release", deaths=job.deaths)
+
+
+def death(job: JobRecord, retry: Retry, error: str) -> Ending:
+    """Return the ending of an execution whose process died. It counts as a failure only if the job was running alone."""
+    failures = job.failures + (job.deaths >= keys.DEATHS_BEFORE_ISOLATION)
+    if failures > job.failures and not retry.allows(failures):
+        return Ending(event="park", reason="retries-exhausted", error=error, failures=failures, deaths=job.deaths + 1)
+    return Ending(event="release", error=error, failures=failures, deaths=job.deaths + 1)
+
+
+def claim_position(row: Row[JobRecord]) -> int:
+    """Return the position of the claim of a job that has an owner."""
+    return row.record.claim or row.position
+
+
+def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decision:
+    """Act like `end_execution`, but return a plain write if possible. If that conflicts, use `end_execution`."""
+    job = claim.record
+    is_complete = ending.event == "complete"
+    has_reservations = job.needs and not ending.has_used_reservations
+    has_follow_up = is_complete and (job.order or not ending.is_settled)
+    if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
+        return end_execution(claim, ending, at)
+    write = change(claim, ending.event, at, **_fields(job, ending))
+    if is_complete:
+        write.guards[WATCHED + key_of(job)] = 0
+    return write
+
+
+def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
+    """Return the decision that ends the execution of a claimed job.
+
+    The job is released instead if it was cancelled meanwhile, or its reason to wait or park no longer applies. Nothing
+    is written if another worker has taken over the job.
+    """
+    job = claim.record
+    key = key_of(job)
+
+    def decide(reader: Reader, _: object) -> Write:
+        row, watched = reader.get([JOBS + key, WATCHED + key])
+        if row is None or row.record.owner != job.owner or claim_position(row) != claim_position(claim):
+            return Write()
+        counts = Counts(reader, at)
+        if not ending.has_used_reservations:
+            counts.cancel_reservations(job.needs, key)
+        counts.release(job.counts, job.owner, job.permit)
+        if row.record.status == "cancelled":
+            writes = finish(reader, row, "release", at, reason=row.record.reason, actor=row.record.actor, needs=())
+        elif ending.event == "complete":
+            writes = finish(reader, row, "complete", at, is_settled=ending.is_settled, **_fields(job, ending))
+            if watched:
+                writes += topics.wake_watchers(reader, job, at)
+        else:
+            writes = _suspend(reader, row, ending, at, counts)
+        return combine([*writes, *counts.writes()])
+
+    return Decision(decide, prefetch=2 if ending.needs else 1)
+
+
+def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
+    fields = {name: getattr(ending, name) for name in _STORED_FIELDS}
+    fields["failures"] = job.failures if ending.failures is None else ending.failures
+    return fields
+
+
+def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: Counts) -> list[Write]:
+    job = row.record
+    key, fields = key_of(job), _fields(job, ending)
+    if topics.has_changed(reader, key, ending.topics, ending.used_values):
+        if ending.gather:
+            return [change(row, ending.event, at, **fields | {"topics": ()})]
+        return [change(row, "release", at, deaths=0, needs=())]
+    state = read_effect(reader, ending.effect) if ending.effect else None
+    if state and state.position > row.position and _was_resolved(state.record, ending.reason):
+        return [change(row, "release", at, needs=(), **fresh_budgets(job))]
+    lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
+    if not job.needs and not job.counts:  # It has nothing to give up, so a count that has waiters does not change.
+        lines = [key for key in lines if not has_just_joined(reader, key, ending.limited_since)]
+    for count in counts.load(lines):
+        counts.add_waiter(count, ending.needs, key)
+    return [change(row, ending.event, at, **fields), topics.watch(ending.topics)]
+
+
+def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
+    """Return whether an operator has resolved the effect for which a job is about to wait or park with `reason`.
+
+    `entry` is the effect's last event. It may come from a caller that ran the effect again after the resolution.
+    """
+    if entry.via is records.VIA_RESOLVE or entry.phase is records.CLEARED:
+        return True
+    if reason == "uncertain":
+        return entry.phase is not records.UNCERTAIN and entry.reason != "proof-rejected"
+    return reason == "failed" and entry.phase is not records.FAILED
+
+
+def finish(
+    reader: Reader, row: Row[JobRecord], event: JobEvent, at: int, *, is_settled: bool = False, **fields: Any
+) -> list[Write]:
+    """Return the writes after which a finished job has no execution.
+
+    Workers then reconcile its open effects. The next job with its `ordered_by` value is released once none of those can
+    still happen.
+    """
+    job = row.record
+    writes = []
+    quiet_times = {}
+    if not is_settled and not job.is_new:
+        for call, state in _unsettled_effects(reader, job):
+            quiet_times[Topic.SETTLEMENT + call.record.key] = _quiet_at(state.record, at)
+            # A cancelled job's failed idempotent effect stays as it is, so that other callers can retry it.
+            if is_open(state) and (event == "complete" or state.record.phase is not records.FAILED):
+                writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
+    pending = {topic: time for topic, time in quiet_times.items() if time > at}
+    if job.order and not job.is_behind:
+        if pending:
+            fields.update(holds_order=True, topics=tuple(pending), due_at=max(pending.values()))
+        else:
+            writes += release_next(reader, row, at)
+    return [change(row, event, at, is_behind=False, **fields), *writes]
+
+
+def _unsettled_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[EffectEntry]]]:
+    calls = [call for call in reading.read_calls(reader, job) if call.record.kind == "effect"]
+    states = reading.read_effects(reader, [call.record.key for call in calls])
+    return [(call, state) for call, state in zip(calls, states, strict=True) if state and may_still_happen(state)]
+
+
+def _quiet_at(entry: EffectEntry, now: int) -> int:
+    """Return when the request of an open or uncertain effect can no longer arrive."""
+    if entry.phase is records.INTENT:
+        return max(now, entry.not_after) + entry.grace
+    return entry.at + entry.grace
+
+
+def release_next(reader: Reader, row: Row[JobRecord], at: int) -> list[Write]:
+    """Return the write that lets the next job of a group run, if there is one. `row` is the group's first job."""
+    job = row.record
+    group = keys.ORDER_GROUPS + keys.name_key(job.handler) + (job.order or b"")
+    for following in reading.first_rows(reader, group, 1, group + store.pack_u64(job.operation + 1)):
+        if following.record.status == "pending":
+            return [change(following, "wake", at, is_behind=False, ready_after=row.position)]
+        return [supersede(following, at, is_behind=False)]
+    return []

@@ -1,0 +1,132 @@
+"""Successes that their owner reported after another process had ended the attempt, as after a network partition.
+
+Such a `LATE` event changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
+it. If an at-most-once effect has run again meanwhile, the event marks a *known duplicate* until an operator
+acknowledges it. An event that was dealt with is superseded by a copy whose `via` is not `RUN`.
+
+A late failure is applied in the commit that reports it, or not at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from journal import _records as records, _store as store
+from journal._core.effects import ledger
+from journal._core.effects.reading import read_late_events
+from journal._core.jobs.changes import resuming
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.states import combine, supersede
+from journal._core.requests import Context, Read, Steps
+from journal._job_keys import Topic
+from journal._records import EffectEntry, Via
+from journal._store import LATE_SUCCESSES, Decision, Reader, Row, SpaceClass, Write
+
+REASON: Final = "its owner reported the success late"
+FAILURE_REASON: Final = "its owner reported late that it was not performed"
+
+
+def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
+    """Read the late successes that have not been dealt with: those of one effect, or all."""
+    prefix = LATE_SUCCESSES if encoded_key is None else LATE_SUCCESSES + store.digest(encoded_key)
+    return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
+
+
+def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
+    """Return whether an at-most-once effect may have run again since the attempt whose success arrived late."""
+    if late.guarantee is not records.AT_MOST_ONCE or state is None or state.record.phase is records.CLEARED:
+        return False
+    entry = state.record
+    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (late.owner, late.attempts, late.first_at)
+    return not is_same_attempt and ledger.may_have_happened(entry)
+
+
+def read_duplicates(
+    reader: Reader, encoded_key: bytes | None = None
+) -> Iterator[tuple[Row[EffectEntry], Row[EffectEntry]]]:
+    """Yield the late success and the effect's state, for each known duplicate that no operator has acknowledged."""
+    pending = read_pending(reader, encoded_key)
+    states = reading.read_effects(reader, [row.record.key for row in pending])
+    for late, state in zip(pending, states, strict=True):
+        if state is not None and is_duplicate(late.record, state):
+            yield late, state
+
+
+def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bool]:
+    """Acknowledge an effect's known duplicates, or only the one at `position`. Return whether there was one."""
+
+    def decide(reader: Reader, _: object) -> Write:
+        rows = [late for late, _ in read_duplicates(reader, encoded_key) if position in (None, late.position)]
+        return combine(mark(late, records.VIA_RESOLVE, error=f"duplicate acknowledged: {note}") for late in rows)
+
+    receipt = yield Decision(decide)
+    return bool(receipt.write.records)
+
+
+def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
+    """Return the write that marks a late success as dealt with. The copy keeps the time of the original."""
+    return supersede(late, late.record.at, via=via, **fields)
+
+
+def apply_all(ctx: Context) -> Steps[bool]:
+    """Apply every late success that can be applied, and return whether there was one."""
+    return (yield from _apply_each(ctx, (yield Read(read_pending))))
+
+
+def apply_for_key(ctx: Context, encoded_key: bytes) -> Steps[bool]:
+    """Act like `apply_all` for one effect."""
+    return (yield from _apply_each(ctx, (yield Read(partial(read_pending, encoded_key=encoded_key)))))
+
+
+def _apply_each(ctx: Context, pending: list[Row[EffectEntry]]) -> Steps[bool]:
+    has_applied = False
+    for late in pending:
+        decide = partial(_decide, late, ctx.now())
+        if (yield Read(partial(decide, cache={}))).records:
+            has_applied |= isinstance((yield Decision(decide)), store.Receipt)
+    return has_applied
+
+
+def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object, object]) -> Write:
+    key = late.record.key
+    state = ledger.read_effect(reader, key)
+    is_app_effect = next(reading.read_callers(reader, "effect", key), None) is not None
+    if not is_app_effect or is_duplicate(late.record, state):
+        return Write()
+    marked = mark(late, records.VIA_RECONCILE)
+    if state is None or not _may_accept(late.record, state.record):
+        return marked
+    entry = ledger.follow(state, records.ACCEPTED, at, records.VIA_RESOLVE, proof=late.record.proof, reason=REASON)
+    write = combine([ledger.advance(state, [entry], SpaceClass.OUTCOME), marked])
+    return resuming.waking_jobs(write, entry).decide(reader, cache)
+
+
+def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
+    if late.proof is None or entry.first_at != late.first_at:  # The result was rejected, or the key was cleared.
+        return False
+    if entry.phase is records.UNCERTAIN:
+        return entry.via is not records.VIA_RESOLVE
+    return entry.phase in (records.FAILED, records.RELEASED)
+
+
+def apply_failure(reader: Reader, write: Write, ending: EffectEntry) -> Write:
+    """Extend the write of a `LATE` event. If it proves that an effect did not happen, wake the jobs that it blocks.
+
+    Without such a job nothing would run the effect again, so it is left to an operator.
+    """
+    state = ledger.read_effect(reader, ending.key)
+    if state is None or ending.phase is not records.FAILED or ending.guarantee is not records.AT_MOST_ONCE:
+        return write
+    entry = state.record
+    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (ending.owner, ending.attempts, ending.first_at)
+    is_given_up = entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE
+    has_succeeded = any(row.record.reason == records.ACCEPTED.label for row in read_late_events(reader, entry.key))
+    if not is_same_attempt or not is_given_up or has_succeeded:
+        return write
+    if not reading.read_waiters(reader, Topic.RESOLUTION + entry.key):
+        return write
+    failed = ledger.follow(state, records.FAILED, ending.at, records.VIA_RESOLVE, reason=FAILURE_REASON)
+    settled = combine([write, ledger.advance(state, [failed], SpaceClass.OUTCOME)])
+    return resuming.waking_jobs(settled, failed).decide(reader, {})

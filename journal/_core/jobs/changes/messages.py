@@ -1,0 +1,116 @@
+"""Delivering values to a job. `waits` takes them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal import _job_keys as keys
+from journal._codec.keys import check_name
+from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.states import change, combine, notify, supersede
+from journal._core.jobs.model.topics import event_topic, read_sources
+from journal._core.requests import Context, Read, Steps
+from journal._limits import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
+from journal._records import FINISHED, EventRecord, JobRecord, OutboxRow
+from journal._store import Decision, Reader, Row, Write
+
+
+def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> EventRecord:
+    """Check the arguments of `Job.deliver`, and return their record. It has no job yet."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    if event_id is not None:
+        event_id = check_name(event_id, "op_id", OP_ID_BYTES_MAX)
+    try:
+        data, _ = ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
+    except ValueRejectedError as error:
+        raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
+    return EventRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
+
+
+def deliver(ctx: Context, find: reading.Find, event: EventRecord) -> Steps[bool]:
+    """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
+    receipt = yield Decision(lambda reader, _: delivery(reader, find(reader), event))
+    return is_accepted(ctx, receipt.write, event)
+
+
+def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
+    """Return whether the job has the value of `event` after a write from `delivery`."""
+    stored = write.answer
+    if not stored or not event.value:
+        return False
+    if write.records:
+        return True
+    return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
+
+
+def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_type: type) -> Steps[bool | None]:
+    """Return whether a job has the value of `event`, if its stored value is read as `value_type` with its defaults.
+
+    Return `None` if there is no value to compare: it has not arrived, or has expired or been erased with its job.
+    """
+
+    def read(reader: Reader) -> Row[EventRecord] | None:
+        (job,) = reading.find_jobs(reader, [name])
+        if job is None:
+            return None
+        return reader.get([keys.event_key(keys.key_of(job.record), event.name, event.id)])[0]
+
+    row = yield Read(read)
+    if row is None or not row.record.value:
+        return None
+    load = ctx.codec.of(value_type, "value").load
+    try:
+        return ctx.codec.fingerprint(load(row.record.value)) == ctx.codec.fingerprint(load(event.value or b""))
+    except TypeMismatchError:
+        return False
+
+
+def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:
+    """Return the write that delivers a value. Its `answer` is the value that the job has under that name and ID."""
+    job = row.record
+    key = keys.key_of(job)
+    (earlier,) = reader.get([keys.event_key(key, event.name, event.id)])
+    is_replaceable = earlier is not None and earlier.record.error is not None and event.id is None
+    if earlier is not None and not is_replaceable:
+        return Write(answer=earlier.record.value)
+    if job.status in FINISHED:
+        return Write()
+    fields = {"job": key, "value": event.value, "actor": event.actor, "note": event.note, "error": None}
+    unstored = Row(b"", 0, EventRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))
+    writes = [supersede(earlier or unstored, event.at, **fields)]
+    if event_topic(event.name) in keys.topics_of(job):
+        writes.append(notify(row, event.at))
+    elif _may_wait_with_new_code(reader, job, event.name):
+        writes.append(change(row, "wake", event.at))
+    write = combine(writes)
+    write.answer = event.value
+    return write
+
+
+def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:
+    """Return whether a job waits for other values or jobs. Only a replay shows if a deployment has changed that."""
+    if job.status != "waiting" or job.reason not in ("event", "job") or keys.is_ready(job):
+        return False
+    return not job.gather or event_topic(name) not in read_sources(reader, job)
+
+
+def outbox_entry(name: reading.JobName, event: EventRecord) -> OutboxRow:
+    """Return the entry with which `Job.deliver` enqueues a value."""
+    return OutboxRow(
+        stream=name.stream or "",
+        op_id=name.op_id,
+        actor="",
+        at=event.at,
+        payload=event.value or b"",
+        handler=name.handler,
+        event=event.name,
+        event_id=event.id,
+    )
+
+
+def deliver_entry(reader: Reader, entry: OutboxRow, at: int) -> Write:
+    """Return the write that delivers the value of an outbox entry. Raise `JobNotFoundError` if it has no job."""
+    row = reading.find_job(reader, reading.JobName(entry.handler, entry.op_id, stream=entry.stream))
+    event = EventRecord(job=b"", name=entry.event or "", at=at, value=entry.payload, id=entry.event_id)
+    return delivery(reader, row, event)

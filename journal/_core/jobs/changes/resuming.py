@@ -1,0 +1,88 @@
+"""Resuming jobs: after an operator's retry, or after the resolution of an effect that blocks them.
+
+An effect *blocks* a job that is waiting or parked because of that effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from journal._codec.keys import decode_key
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.states import TRANSITIONS, change, combine, fresh_budgets, supersede
+from journal._core.requests import Context, Steps
+from journal._job_keys import Topic, key_of
+from journal._records import CallRecord, EffectEntry, JobRecord
+from journal._store import Decision, Reader, Row, Write
+from journal.errors import EffectConflictError
+
+
+def retry(
+    ctx: Context, find: reading.Find, *, accept_changes: bool = False, actor: str | None = None, note: str | None = None
+) -> Steps[bool]:
+    """Make a parked job due, and return whether it was parked. See `Job.retry`."""
+    at = ctx.now()
+    receipt = yield Decision(lambda reader, _: retry_write(find(reader), at, accept_changes, actor, note))
+    return bool(receipt.write.records)
+
+
+def retry_write(row: Row[JobRecord], at: int, accept_changes: bool, actor: str | None, note: str | None) -> Write:
+    """Return the write that retries a job. It is empty unless the job is parked."""
+    if row.record.status not in TRANSITIONS["retry"]:
+        return Write()
+    fields = fresh_budgets(row.record)
+    if accept_changes and row.record.reason == "diverged":
+        fields["accepted"] = row.position
+    return change(row, "retry", at, actor=actor, note=note, **fields)
+
+
+def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:
+    """Sort an effect's calls, newest first, because calls from before a `clear_effect` may have outdated arguments."""
+    return sorted(calls, key=lambda row: -row.position)
+
+
+def is_resendable(call: CallRecord) -> bool:
+    """Return whether all arguments of a call are stored."""
+    return bool(call.arguments) and not call.has_excluded
+
+
+def is_repeated_by_job(blocked: Iterable[Row[JobRecord]], calls: Iterable[CallRecord]) -> bool:
+    """Return whether a job will run an effect again once an operator resolves the effect as `NotPerformed`.
+
+    `blocked` has the jobs that the effect blocks, and `calls` the effect's calls. A job that already continued past the
+    old outcome (`CallRecord.pinned`) replays that outcome instead, unless it is parked because the call's key changed.
+    """
+    reasons = {key_of(row.record): row.record.reason for row in blocked}
+    return any(call.job in reasons and (not call.pinned or reasons[call.job] == "conflict") for call in calls)
+
+
+def is_resend_due(call: CallRecord, state: Row[EffectEntry] | None) -> bool:
+    """Return whether an operator asked to resend `call`, and that request is still the effect's last event, `state`."""
+    return state is not None and call.due_at is not None and 0 < call.resend == state.record.previous
+
+
+def waking_jobs(write: Write, entry: EffectEntry, *, resend: bool = False) -> Decision:
+    """Return a decision that applies `write` and wakes the jobs that are blocked by the effect of `entry`.
+
+    `entry` is the operator's event in `write`. With `resend`, a worker runs the effect again if no woken job will.
+    """
+
+    def decide(reader: Reader, _: object) -> Write:
+        blocked = reading.read_waiters(reader, Topic.RESOLUTION + entry.key)
+        writes = [write, *(change(row, "wake", entry.at, **fresh_budgets(row.record)) for row in blocked)]
+        if resend:
+            writes += _request_resend(reader, entry, blocked)
+        return combine(writes)
+
+    return Decision(decide)
+
+
+def _request_resend(reader: Reader, entry: EffectEntry, blocked: list[Row[JobRecord]]) -> list[Write]:
+    calls = newest_first(reading.read_callers(reader, "effect", entry.key))
+    if is_repeated_by_job(blocked, [row.record for row in calls]):
+        return []
+    for call in calls:
+        if is_resendable(call.record):
+            return [supersede(call, entry.at, resend=entry.previous, due_at=0, failed_lookups=0, traceback=None)]
+    problem = "its arguments are not all stored; resolve it without resend, and call it from the application"
+    raise EffectConflictError(decode_key(entry.key), problem)

@@ -1,0 +1,6 @@
+"""Whether a call or an execution may start now.
+
+limits   the state of a concurrency or rate limit, and the line of jobs that wait for it
+permits  takes and releases the limits of one call, and frees the slots of dead owners
+pauses   pauses and resumes handlers and effects
+"""

@@ -1,0 +1,299 @@
+"""Concurrency and rate limits that hold across processes.
+
+A *count* is the state of a limit, or of one `by` value of a limit. It is one `LimitRecord`, which every change supersedes
+in a `Decision`. The commit that starts a call or an execution also *takes* all of its counts.
+
+A job that finds a count full waits in line for it. When there is room, the first jobs in line are woken, each with a
+*reservation* that keeps newer calls from taking its place. A job that needs several counts waits for one at a time, in a
+fixed order, and keeps its reservations only in the earlier ones. So the backlog of one `by` value never occupies a
+limit that other values share.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from journal import _job_keys as keys
+from journal._core.jobs.model.declarations import (
+    AppContext,
+    Bounds,
+    LimitUse,
+)
+from journal._core.jobs.model.reading import first_rows, get_all
+from journal._core.jobs.model.states import change, combine, supersede
+from journal._core.requests import Context
+from journal._job_keys import LIMITS, Topic
+from journal._records import JobRecord, LimitRecord
+from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, checked, index_keys
+
+_RESERVATION_NS: Final = 5_000_000_000
+"""How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
+_STARTS_MAX: Final = 64
+"""Under a higher rate, starts are grouped into this many intervals per period, each counted at its latest time.
+
+That bounds the size of a record, and costs at most 1/64 of the rate.
+"""
+_EXTRA_WAITERS: Final = 16
+"""Waiters that are read beyond the free capacity, because some may turn out to need another count first."""
+_END_OF_LINE_NS: Final = 1_000_000_000
+"""The jobs that have joined a line within this time are its end."""
+_EQUAL_TIMES_NS: Final = 100_000_000
+"""Jobs that get in line within one such interval ask the same query, so that a remote store has to answer only one."""
+
+
+def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[bytes, ...]:
+    """Return the counts that a call or an execution takes, in the order in which it waits for them.
+
+    `subject` is passed to the `by` functions, whose exceptions propagate.
+    """
+    counts = set()
+    for use in uses:
+        value = b"" if use.by is None else ctx.codec.fingerprint(use.by(subject))
+        counts.add(keys.count_key(use.name, value))
+    return tuple(sorted(counts, key=lambda count: (is_shared(count), count)))
+
+
+def is_shared(count: bytes) -> bool:
+    """Return whether a count is that of a whole limit, and not of one `by` value."""
+    return not keys.split_count_key(count)[1]
+
+
+def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
+    """Return whether a job got in line for a count shortly before the time `since`.
+
+    If so, a newer call can get in line too without reading the count. That changes with every start, so on PostgreSQL a
+    decision that reads it often has to be repeated, and delays the calls that may start.
+    """
+    since -= since % _EQUAL_TIMES_NS
+    prefix = keys.waiters_prefix(Topic.LIMIT + count)
+    start = prefix + keys.limit_rank(0, max(since - _END_OF_LINE_NS, 0), b"")
+    end = prefix + keys.limit_rank(0, since, b"")
+    return bool(list(checked(reader.scan(start, end, 1))))
+
+
+class Count:
+    """A working copy of one count at the time `now`."""
+
+    def __init__(self, key: bytes, row: Row[LimitRecord] | None, bounds: Bounds | None, now: int) -> None:
+        self.key = key
+        self._row = row
+        self._now = now
+        record = row.record if row else LimitRecord(key)
+        self.bounds = bounds or Bounds(record.concurrency, record.rate, record.period)
+        self.holders = {owner: list(permits) for owner, permits in record.holders}
+        self.reservations = {job: expiry for job, expiry in record.reservations if expiry > now}
+        self.held_until = record.held_until if record.held_until > now else 0
+        self.has_waiters = record.has_waiters
+        self.has_new_waiter = False
+        self._starts = list(record.starts)
+
+    def room(self, job: bytes = b"") -> float:
+        """Return how many more calls can start now. Reservations do not count against a `job` that has one."""
+        if self.held_until:
+            return 0
+        reserved = 0 if job in self.reservations else len(self.reservations)
+        return min(self._free_slots(), self._free_starts()) - reserved
+
+    def _free_slots(self) -> float:
+        if not self.bounds.concurrency:
+            return math.inf
+        return self.bounds.concurrency - sum(map(len, self.holders.values()))
+
+    def _free_starts(self) -> float:
+        if not self.bounds.rate:
+            return math.inf
+        return self.bounds.rate - sum(number for _, number in self._recent_starts())
+
+    def _recent_starts(self) -> list[tuple[int, int]]:
+        return [start for start in self._starts if start[0] > self._now - self.bounds.period]
+
+    def retry_at(self) -> int | None:
+        """Return when a full count may next have room, or `None` if a call has to end first."""
+        if self.held_until:
+            return self.held_until
+        times = list(self.reservations.values())
+        recent = self._recent_starts()
+        if recent and self._free_slots() > len(self.reservations):
+            times.append(recent[0][0] + self.bounds.period)
+        return min(times, default=None)
+
+    def take(self, job: bytes, owner: int, permit: int) -> None:
+        """Count a start, and hold a slot if the limit has a concurrency."""
+        self.reservations.pop(job, None)
+        if self.bounds.concurrency:
+            self.holders.setdefault(owner, []).append(permit)
+        if self.bounds.rate:
+            self._add_start()
+
+    def _add_start(self) -> None:
+        rate, period = self.bounds.rate, self.bounds.period
+        width = max(period // _STARTS_MAX, 1) if rate > _STARTS_MAX else 1
+        intervals: dict[int, tuple[int, int]] = {}
+        for at, number in sorted([*self._starts, (self._now, 1)]):
+            earlier = intervals.get(at // width, (0, 0))[1]
+            intervals[at // width] = (at, earlier + number)
+        self._starts, total = [], 0  # Older starts are kept too, for a commit that read its clock before this one did.
+        for at, number in reversed(intervals.values()):
+            if total >= rate or len(self._starts) > _STARTS_MAX + 1:
+                break
+            self._starts.insert(0, (at, number))
+            total += number
+
+    def release(self, owner: int, permit: int) -> None:
+        """Free a slot, if it is still held."""
+        permits = [other for other in self.holders.pop(owner, ()) if other != permit]
+        if permits:
+            self.holders[owner] = permits
+
+    def reserve(self, job: bytes) -> None:
+        """Keep room for a job."""
+        if self.bounds.concurrency or self.bounds.rate:
+            self.reservations[job] = self._now + _RESERVATION_NS
+
+    def write(self) -> Write | None:
+        """Return the write that stores the count, or `None` if nothing has changed."""
+        has_waiters = self.has_waiters or self.has_new_waiter
+        new = LimitRecord(
+            count=self.key,
+            concurrency=self.bounds.concurrency,
+            rate=self.bounds.rate,
+            period=self.bounds.period,
+            starts=tuple(self._starts) if self._recent_starts() else (),
+            holders=tuple((owner, tuple(permits)) for owner, permits in sorted(self.holders.items())),
+            reservations=tuple(self.reservations.items()),
+            held_until=self.held_until,
+            has_waiters=has_waiters,
+            check_at=self._wake_at() if has_waiters else self._expires_at(),
+        )
+        if self._row is None:
+            return Write(records=[replace(new, at=self._now)]) if index_keys(new) else None
+        old = self._row.record
+        if replace(new, at=old.at, previous=old.previous) == old:
+            return None
+        stored = replace(new, at=self._now, previous=self._row.position)
+        return Write(records=[stored], rows=[(key, None) for key in index_keys(old)])
+
+    def _wake_at(self) -> int | None:
+        return 0 if self.room() > 0 else self.retry_at()
+
+    def _expires_at(self) -> int | None:
+        times = [self.held_until, *self.reservations.values()]
+        times += [at + self.bounds.period for at, _ in self._recent_starts()]
+        return max(times) or None
+
+
+class Counts:
+    """The counts that one `Decision` reads and changes. Call `writes` last.
+
+    A count follows the bounds in `declared`. If its limit is not there, it keeps those that it was last used with.
+    """
+
+    def __init__(self, reader: Reader, now: int, declared: Mapping[str, Bounds] | None = None) -> None:
+        self._reader = reader
+        self._now = now
+        self._declared = declared or {}
+        self._counts: dict[bytes, Count] = {}
+        self._jobs: dict[bytes, Write] = {}
+
+    def load(self, wanted: Iterable[bytes]) -> list[Count]:
+        """Return some counts. Those that were not used before are read together."""
+        wanted = list(wanted)
+        self.add(get_all(self._reader, [LIMITS + key for key in wanted if key not in self._counts]))
+        return [self._counts[key] for key in wanted]
+
+    def add(self, rows: Mapping[bytes, Row[LimitRecord] | None]) -> None:
+        """Use rows of `LIMITS` that the decision has read itself."""
+        for row_key, row in rows.items():
+            key = row_key[1:]
+            bounds = self._declared.get(keys.split_count_key(key)[0])
+            self._counts[key] = Count(key, row, bounds, self._now)
+
+    def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> Count | None:
+        """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""
+        for count in self.load(wanted):
+            if count.room(job) <= 0:
+                return count
+            if count.has_waiters and job not in count.reservations and self._has_earlier_waiter(count, rank):
+                return count
+        return None
+
+    def _has_earlier_waiter(self, count: Count, rank: bytes) -> bool:
+        rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
+        return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
+
+    def add_waiter(self, count: Count, needs: tuple[bytes, ...], job: bytes) -> None:
+        """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""
+        count.has_new_waiter = True
+        later = needs[needs.index(count.key) :] if count.key in needs else (count.key,)
+        for other in self.load(later):
+            other.reservations.pop(job, None)
+
+    def release(self, wanted: Iterable[bytes], owner: int, permit: int) -> None:
+        """Free the slots of a call or an execution, and wake the jobs that can use them."""
+        counts = self.load(wanted)
+        for count in counts:
+            count.release(owner, permit)
+        for count in counts:
+            self.wake_waiters(count)
+
+    def cancel_reservations(self, wanted: Iterable[bytes], job: bytes) -> None:
+        """Give up the reservations of a job that did not use them."""
+        for count in self.load(wanted):
+            count.reservations.pop(job, None)
+
+    def wake_waiters(self, count: Count) -> None:
+        """Wake the first jobs in line, as far as there is room."""
+        if not count.has_waiters or count.room() <= 0:
+            return
+        limit = int(min(count.room(), PAGE_RECORDS)) + _EXTRA_WAITERS
+        prefix = keys.waiters_prefix(Topic.LIMIT + count.key)
+        rows = first_rows(self._reader, prefix, limit)
+        self.load(key for row in rows for key in row.record.needs)
+        pauses = get_all(self._reader, [keys.pause_key("handler", row.record.handler) for row in rows])
+        for row in rows:
+            if count.room() <= 0:
+                return
+            job = keys.key_of(row.record)
+            if job in self._jobs:
+                continue
+            if pauses[keys.pause_key("handler", row.record.handler)]:  # It would not use a reservation.
+                self._jobs[job] = change(row, "wake", self._now)
+            else:
+                self._jobs[job] = self._grant(count, row)
+        if not rows or isinstance(rows, LastPage):
+            count.has_waiters = False
+        else:
+            count.has_waiters = bool(first_rows(self._reader, prefix, 1, rows[-1].key + b"\x00"))
+
+    def _grant(self, count: Count, row: Row[JobRecord]) -> Write:
+        """Wake the first job in line for `count`, or move it to the line of another count that it needs."""
+        job = keys.key_of(row.record)
+        needs = row.record.needs or (count.key,)
+        others = [key for key in needs if key != count.key]
+        blocker = self.find_blocker(others, job, row.key[keys.TOPIC_PREFIX_BYTES :])
+        for needed in self.load(needs):
+            if needed is blocker:
+                break
+            needed.reserve(job)
+        if blocker is None:
+            return change(row, "wake", self._now, needs=needs)
+        self.add_waiter(blocker, needs, job)
+        topics = [topic for topic in row.record.topics if topic != Topic.LIMIT + count.key]
+        return supersede(row, self._now, topics=(*topics, Topic.LIMIT + blocker.key))
+
+    def writes(self) -> list[Write]:
+        """Return the writes for the counts that have changed, and for the jobs that were woken or moved."""
+        changed = [count.write() for count in self._counts.values()]
+        return [*filter(None, changed), *self._jobs.values()]
+
+
+def check_counts(app: AppContext, wanted: list[bytes], now: int, reader: Reader, _: object) -> Write:
+    """Return the write that wakes the waiters of some counts, as far as the app's bounds allow."""
+    counts = Counts(reader, now, app.limits)
+    for count in counts.load(wanted):
+        counts.wake_waiters(count)
+    return combine(counts.writes())

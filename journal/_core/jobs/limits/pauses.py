@@ -1,0 +1,85 @@
+"""Pausing and resuming handlers and effects. Every claim and every intent of an app conflicts while there is a pause."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.limits.limits import Counts
+from journal._core.jobs.model.reading import find_handler
+from journal._core.jobs.model.states import combine
+from journal._core.requests import Context, Steps
+from journal._records import EffectRow, PauseRecord
+from journal._store import Decision, Reader, Row, SpaceClass, Write
+
+
+def set_paused(
+    ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: str, note: str, position: int | None = None
+) -> Steps[bool]:
+    """Pause or resume a handler or an effect, and return whether that changed anything. See `Admin.pause`."""
+    if kind not in ("handler", "effect"):
+        raise ValueError(f"kind must be 'handler' or 'effect', not {kind!r}")
+    record = PauseRecord(kind, name, ctx.now(), state="paused" if is_paused else "active", actor=actor, note=note)
+
+    def decide(reader: Reader, _: object) -> Write:
+        _check_saved(reader, kind, name)
+        (row,) = reader.get([keys.pause_key(kind, name)])
+        if row is not None and position not in (None, row.position):
+            return Write()
+        writes = []
+        if (row is not None) != is_paused:
+            writes.append(replace_pause(row, record))
+        if kind == "effect" and not is_paused and (row is not None or position is None):
+            writes += _end_holds(reader, name, record.at)
+        return combine(writes)
+
+    receipt = yield Decision(decide)
+    return bool(receipt.write.records)
+
+
+def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
+    """Return the writes that end every `RetryAfter` that holds an effect, and wake the first jobs in line."""
+    limits = read_saved_effects(reader)[effect].limits
+    wanted = [keys.count_key("", effect.encode())]
+    for limit in limits:
+        prefix = keys.LIMITS + keys.count_key(limit)
+        rows = store.scan_valid(reader, prefix, store.prefix_end(prefix))
+        wanted += [row.record.count for row in rows if row.record.held_until > now]
+    counts = Counts(reader, now)
+    held = [count for count in counts.load(wanted) if count.held_until]
+    if not held:
+        return []
+    for count in held:
+        count.held_until = 0
+    for count in held:
+        counts.wake_waiters(count)
+    return counts.writes()
+
+
+def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) -> None:
+    if kind == "handler":
+        find_handler(reader, name)
+        return
+    names = read_saved_effects(reader)
+    if name not in names:
+        raise ValueError(f"unknown effect {name!r}; the journal has: {', '.join(names) or 'none'}")
+
+
+def replace_pause(row: Row[PauseRecord] | None, record: PauseRecord) -> Write:
+    """Return the write that puts `record` in the place of the current pause, `row`. It works on a full journal."""
+    if row is None:
+        return Write(records=[record], space_class=SpaceClass.CLEANUP)
+    successor = PauseRecord(record.kind, record.name, record.at, row.position, record.state, record.actor, record.note)
+    deleted = [(key, None) for key in store.index_keys(row.record)]
+    return Write(records=[successor], rows=deleted, space_class=SpaceClass.CLEANUP)
+
+
+def read_pauses(reader: Reader) -> list[Row[PauseRecord]]:
+    """Read the handlers and effects that are paused or retired."""
+    return list(store.checked(store.scan_all(reader, keys.PAUSES)))
+
+
+def read_saved_effects(reader: Reader) -> dict[str, EffectRow]:
+    """Read the effects that apps have declared, by name."""
+    rows = store.scan_valid(reader, store.EFFECT_NAMES, store.prefix_end(store.EFFECT_NAMES))
+    return {row.key[1:].decode(): store.decode_row(row, EffectRow) for row in rows}

@@ -1,0 +1,225 @@
+"""Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from journal import _job_keys as keys
+from journal._core.jobs.limits.limits import Counts, counts_for, has_just_joined
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Policy
+from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
+from journal._core.jobs.model.states import Changed, appended, combine
+from journal._core.requests import Read, Steps, Suspended
+from journal._core.validation import nanoseconds
+from journal._job_keys import LIMITS
+from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
+from journal.errors import JournalError, RetryAfter
+
+T = TypeVar("T")
+
+_FUNCTION_COUNTS: Final = LIMITS + keys.count_key("")
+
+
+class Delayed(Suspended):
+    """Raised instead of starting a call.
+
+    Attributes:
+        count: The count that the call has to wait for, or `None` if it is paused.
+        retry_at: When the count may have room.
+        is_reserved: Whether the job was woken to use the count.
+    """
+
+    def __init__(self, count: bytes | None, retry_at: int | None = None, *, is_reserved: bool = False) -> None:
+        super().__init__()
+        self.count = count
+        self.retry_at = retry_at
+        self.is_reserved = is_reserved
+
+    def limit_name(self) -> str:
+        """Return the name of the limit, or an empty string if the function itself is paused or held."""
+        return keys.split_count_key(self.count)[0] if self.count else ""
+
+
+class Permit:
+    """Takes and releases the counts of one call. A function without limits has a count of its own, for `RetryAfter`.
+
+    Attributes:
+        since: When the call first asked for its counts, which is its place in line.
+        was_delayed: Whether the call has been refused before.
+    """
+
+    def __init__(
+        self, app: AppContext, policy: Policy, arguments: Callable[[], Any], job: bytes = b"", since: int = 0
+    ) -> None:
+        self.since = since
+        self.was_delayed = False
+        self._app = app
+        self._policy = policy
+        self._arguments = arguments
+        self._job = job
+        self._counts: tuple[bytes, ...] = ()
+        self._number = 0
+
+    def counts(self) -> tuple[bytes, ...]:
+        """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
+        if self._counts:
+            return self._counts
+        if self._policy.limits:
+            self._counts = counts_for(self._app.ctx, self._policy.limits, self._arguments())
+        else:
+            self._counts = (keys.count_key("", self._policy.name.encode()),)
+        return self._counts
+
+    def guards(self) -> dict[bytes, int] | None:
+        """Return the guards under which an effect may start without reading anything, if that is worth a try."""
+        if self._policy.limits or self.was_delayed:
+            return None
+        return {keys.pause_key("effect", self._policy.name): 0, LIMITS + self.counts()[0]: 0}
+
+    def check_line(self) -> Steps[None]:
+        """Raise `Delayed` if a job's new call would only find that other jobs are waiting. That needs no commit."""
+        if self.since or not self._job or not self._policy.limits:
+            return
+        self.since, first = self._app.ctx.now(), self.counts()[0]
+        if (yield Read(partial(has_just_joined, count=first, since=self.since), basis=set())):
+            raise Delayed(first)
+
+    def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
+        """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards.
+
+        `now` is the recorded time of the call's start.
+        """
+        app, wanted = self._app, self.counts()
+        self.since = self.since or now
+        rank = keys.limit_rank(0, self.since, self._job or b"\xff")
+        number = next(app.permits)
+
+        def take(reader: Reader) -> Write:
+            pause_key = keys.pause_key("effect", self._policy.name)
+            rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
+            if rows.pop(pause_key) and checks_pause:
+                raise Delayed(None)
+            counts = Counts(reader, now, app.limits)
+            counts.add(rows)
+            if blocker := counts.find_blocker(wanted, self._job, rank):
+                raise Delayed(blocker.key, blocker.retry_at(), is_reserved=self._job in blocker.reservations)
+            for count in counts.load(wanted):
+                count.take(self._job, app.ctx.store.owner, number)
+                if count.bounds.concurrency:
+                    self._number = number  # Even a commit that raises may have been applied.
+                    app.held_permits.add(number)
+            return combine(counts.writes())
+
+        return take
+
+    def take(self) -> Steps[None]:
+        """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
+        if self._policy.limits or (yield from self._may_be_held()):
+            yield from self.check_line()
+            take = self.taker(self._app.ctx.now(), checks_pause=False)
+            yield Decision(lambda reader, _: take(reader))
+
+    def _may_be_held(self) -> Steps[bool]:
+        """Return whether a function without limits may be held. A remote store is asked once per poll interval."""
+        app = self._app
+        started = app.ctx.monotonic()
+        if not app.ctx.store.is_remote or started >= app.holds_read_at + POLL_SECONDS:
+            app.holds_read_at = started
+            app.held_functions = yield Read(_held_functions, basis=set())
+        return self.counts()[0] in app.held_functions
+
+    def release(self) -> Steps[None]:
+        """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
+        number, self._number = self._number, 0
+        if not number:
+            return
+        app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+        app.held_permits.discard(number)
+
+        def decide(reader: Reader, _: object) -> Write:
+            counts = Counts(reader, now, app.limits)
+            counts.release(wanted, app.ctx.store.owner, number)
+            return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
+
+        decision = Decision(decide)
+        try:
+            receipt = yield decision
+        except BaseException as error:
+            app.ctx.postponed[id(decision)] = decision
+            if not isinstance(error, JournalError):
+                raise
+        else:
+            if len(receipt.write.records) > len(wanted):  # Jobs were woken.
+                app.on_change()
+
+    def releasing(self, steps: Steps[T]) -> Steps[T]:
+        """Run `steps`, and then `release`."""
+        try:
+            result = yield from steps
+        except GeneratorExit:
+            raise
+        except BaseException:
+            yield from self.release()
+            raise
+        yield from self.release()
+        return result
+
+    def hold(self, error: RetryAfter) -> Steps[None]:
+        """Delay every caller of the call's counts, as the provider has asked."""
+        app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+        until = now + nanoseconds(error.delay)
+        self.was_delayed = True
+
+        def decide(reader: Reader, _: object) -> Write:
+            counts = Counts(reader, now, app.limits)
+            for count in counts.load(wanted):
+                count.held_until = max(count.held_until, until)
+            return combine(counts.writes())
+
+        yield Decision(decide)
+        app.held_functions = app.held_functions | set(wanted)
+
+
+def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Write:
+    """Free the slots that this handle appears to hold only because a failover has lost their release.
+
+    A handler's slot needs no such repair. It belongs to a claim, which the worker rescues.
+    """
+    owner = app.ctx.store.owner
+    call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
+    prefix = keys.HOLDERS + pack_u64(owner)
+    held = [row.record.count for row in scan_valid(reader, prefix, prefix_end(prefix))]
+    counts = Counts(reader, app.ctx.now(), app.limits)
+    for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
+        for permit in set(count.holders.get(owner, ())) - app.held_permits:
+            counts.release([count.key], owner, permit)
+    return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
+
+
+def _held_functions(reader: Reader) -> set[bytes]:
+    return {row.record.count for row in scan_valid(reader, _FUNCTION_COUNTS, prefix_end(_FUNCTION_COUNTS))}
+
+
+def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:
+    """Free the slots that dead or silent owners hold in limits."""
+    changed: Changed = []
+    start = b""
+    while rows := (yield Read(partial(first_rows, prefix=keys.HOLDERS, limit=1, start=start))):
+        prefix = rows[0].key[:9]
+        owner = int.from_bytes(prefix[1:])
+        if owner != app.ctx.store.owner and not (yield ask_if_alive(app.ctx, owner)):
+            changed += appended((yield Decision(partial(_free_slots, app, owner, app.ctx.now()))))
+        start = prefix_end(prefix)
+    return changed
+
+
+def _free_slots(app: AppContext, owner: int, now: int, reader: Reader, _: object) -> Write:
+    counts = Counts(reader, now, app.limits)
+    held = counts.load(row.record.count for row in first_rows(reader, keys.HOLDERS + pack_u64(owner), PAGE_RECORDS))
+    for count in held:
+        count.holders.pop(owner, None)
+    for count in held:
+        counts.wake_waiters(count)
+    return combine(counts.writes())

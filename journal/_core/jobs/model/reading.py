@@ -1,0 +1,528 @@
+"""Reading jobs. These functions need a `Reader` and no application code.
+
+A job exists as soon as its operation does, but has no record until a worker first sees it or it is cancelled. Such jobs
+form the *backlog*, after the handler's saved cursor. Each is represented by a `Row` at position 0.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any, Final
+
+import msgspec
+
+from journal import _job_keys as keys, _records as records, _store as store
+from journal._codec.keys import decode_key
+from journal._codec.payloads import decode_json
+from journal._core.effects.ledger import row_keys
+from journal._core.log import tombstones
+from journal._core.log.schemas import decode_envelope
+from journal._core.log.streams import FIRST_EPOCH, epoch_of
+from journal._core.requests import Context, Read
+from journal._job_keys import JOBS, job_key, key_of
+from journal._records import CallRecord, HandlerRow, JobRecord, JobStatus
+from journal._store import PAGE_RECORDS, Reader, Row, Store, decode_row
+from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError, mark_misuse
+from journal.values import JobInfo
+
+CURSOR_PREFIX: Final = "handler:"
+"""Precedes a handler's name in the name of its saved cursor."""
+_KEYS_PER_READ: Final = 2_048
+"""Bounds the size of one reply from a remote store."""
+
+Find = Callable[[Reader], Row[JobRecord]]
+"""Reads the job to change, like `find_job`. It may raise to reject the change."""
+
+
+class JobName(msgspec.Struct, frozen=True):
+    """Identifies a job for `find_jobs`.
+
+    Attributes:
+        epoch: `None` for the stream's current epoch.
+        stream: The handler's stream if the caller knows it, which saves two reads.
+    """
+
+    handler: str
+    op_id: str
+    epoch: int | None = None
+    stream: str | None = None
+
+
+class BacklogPage(msgspec.Struct, frozen=True):
+    """Jobs after a handler's cursor, in log order. One without a record has its operation's JSON as the row's `value`.
+
+    Attributes:
+        cursor: The handler's saved cursor.
+        through: The position after which the next page starts.
+    """
+
+    jobs: list[Row[JobRecord]]
+    cursor: int
+    through: int
+    is_last: bool
+
+
+def handler_cursor_key(handler: str) -> bytes:
+    """Return the row key of a handler's saved cursor."""
+    return store.CURSORS + (CURSOR_PREFIX + handler).encode()
+
+
+def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | None]:
+    """Read any number of rows, by key."""
+    found: dict[bytes, Row[Any] | None] = {}
+    remaining = iter(dict.fromkeys(wanted))
+    while page := list(islice(remaining, _KEYS_PER_READ)):
+        found.update(zip(page, reader.get(page), strict=True))
+    return found
+
+
+def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") -> list[Row[Any]]:
+    """Read up to `limit` rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
+    rows = reader.scan(max(start, prefix), store.prefix_end(prefix), limit)
+    return type(rows)(store.checked(rows))
+
+
+def read_handlers(reader: Reader) -> dict[str, HandlerRow]:
+    """Read the saved handlers, by name."""
+    rows = store.checked(store.scan_all(reader, store.HANDLERS))
+    return {row.key[1:].decode(): decode_row(row, HandlerRow) for row in rows}
+
+
+def find_handler(reader: Reader, name: str) -> HandlerRow:
+    """Read a saved handler. Raise `ValueError` if there is none."""
+    handlers = read_handlers(reader)
+    if name not in handlers:
+        raise ValueError(f"unknown handler {name!r}; the journal has: {', '.join(handlers) or 'none'}")
+    return handlers[name]
+
+
+def read_listed_workers(reader: Reader) -> dict[int, records.WorkerRow]:
+    """Read the background workers by ID, including those whose processes have ended."""
+    rows = store.scan_all(reader, store.WORKERS)
+    return {int.from_bytes(row.key[1:]): decode_row(row, records.WorkerRow) for row in rows}
+
+
+def read_workers(source: Store) -> dict[int, records.WorkerRow]:
+    """Read the background workers whose processes are alive, by ID."""
+    return {number: row for number, row in read_listed_workers(source).items() if is_alive(source, row.owner)}
+
+
+def observed_info(source: Store, row: Row[JobRecord]) -> JobInfo:
+    """Act like `info_of`, but give the reason `abandoned` to a running job whose process has ended or is silent."""
+    info = info_of(row)
+    if info.status == "running" and not is_alive(source, row.record.owner):
+        return msgspec.structs.replace(info, reason="abandoned")
+    return info
+
+
+def is_alive(source: Store, owner: int) -> bool:
+    """Return whether an owner has neither ended nor become silent."""
+    status = source.owner_status(owner)
+    return status is not None and not status.is_silent
+
+
+def ask_if_alive(ctx: Context, owner: int) -> Read:
+    """Return the request whose answer is that of `is_alive`."""
+    return Read(lambda _: is_alive(ctx.store, owner))
+
+
+def find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] | None]:
+    """Read each job, or `None` if it does not exist. The number of reads does not depend on the number of jobs."""
+    return [row if row and not row.record.is_expired else None for row in _find_jobs(reader, names)]
+
+
+def require_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord]]:
+    """Act like `find_jobs`, but raise `JobNotFoundError` if a job does not exist."""
+    rows = []
+    for name, row in zip(names, _find_jobs(reader, names), strict=True):
+        if row is None:
+            raise JobNotFoundError(name.handler, name.op_id)
+        if row.record.is_expired:
+            raise mark_misuse(JobNotFoundError(name.handler, name.op_id, "expired"))
+        rows.append(row)
+    return rows
+
+
+def _find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] | None]:
+    """Act like `find_jobs`, but return a record with `is_expired` for a job that retention has deleted."""
+    found: dict[bytes, Row[Any] | None] = {}
+
+    def load(wanted: Iterable[bytes]) -> None:
+        found.update(get_all(reader, [key for key in wanted if key not in found]))
+
+    guesses = [store.HANDLERS + name.handler.encode() for name in names]
+    for name in names:
+        if name.stream is not None:
+            guesses.append(store.EPOCHS + name.stream.encode())
+            guesses += _operation_keys(name.handler, name.stream, name.epoch or FIRST_EPOCH.number, name.op_id)
+    load(guesses)
+
+    handlers = {}
+    for handler in {name.handler for name in names}:
+        if saved := found[store.HANDLERS + handler.encode()]:
+            handlers[handler] = decode_row(saved, HandlerRow)
+    load(store.EPOCHS + saved.stream.encode() for saved in handlers.values())
+    epochs = {name: epoch_of(found[store.EPOCHS + saved.stream.encode()]) for name, saved in handlers.items()}
+
+    wanted = {}
+    for name in names:
+        if name.handler in handlers:
+            epoch = name.epoch or epochs[name.handler].number
+            wanted[name] = _operation_keys(name.handler, handlers[name.handler].stream, epoch, name.op_id)
+    load(key for group in wanted.values() for key in group)
+    operations = {name: operation for name, group in wanted.items() if (operation := found[group[0]])}
+    recorded = [JOBS + job_key(name.handler, operation.position) for name, operation in operations.items()]
+    # The operations are read again, so that a job that retention has just deleted does not look new.
+    found.update(get_all(reader, [*recorded, *(operation.key for operation in operations.values())]))
+
+    jobs = {}
+    for name, operation in operations.items():
+        current = epochs[name.handler]
+        first = max(handlers[name.handler].start, current.start, current.floor)
+        identity, submission, labels = (found[key] for key in wanted[name])
+        if row := found[JOBS + job_key(name.handler, operation.position)]:
+            jobs[name] = row
+        elif identity is not None and isinstance(identity.record, records.TombstoneRecord):
+            job = _unrecorded(name.handler, 0, tombstones.operation_of(identity).record, None, None)
+            jobs[name] = Row(b"", 0, msgspec.structs.replace(job, is_expired=True))
+        elif identity is not None and identity.record.payload and identity.position > first:
+            job = _unrecorded(name.handler, identity.position, identity.record, submission, labels)
+            jobs[name] = Row(b"", 0, job, identity.record.payload)
+    return [jobs.get(name) for name in names]
+
+
+def _operation_keys(handler: str, stream: str, epoch: int, op_id: str) -> tuple[bytes, bytes, bytes]:
+    """Return the keys of the operation, the `SubmissionRecord` and the `LabelRecord` of a job."""
+    identity = (stream, epoch, op_id)
+    return store.identity_key(*identity), keys.submission_key(*identity), keys.labels_key(handler, *identity)
+
+
+def _unrecorded(
+    handler: str,
+    position: int,
+    operation: Any,
+    submission: Row[records.SubmissionRecord] | None,
+    labels: Row[records.LabelRecord] | None,
+) -> JobRecord:
+    job = JobRecord(
+        handler=handler,
+        stream=operation.stream,
+        epoch=operation.epoch,
+        op_id=operation.op_id,
+        operation=position,
+        submitted_at=operation.at,
+        at=operation.at,
+        is_new=True,
+        is_unprepared=True,
+        labels=labels.record.labels if labels else (),
+    )
+    if submission is None:
+        return job
+    source = submission.record
+    job = msgspec.structs.replace(job, parent=source.parent, parent_id=source.parent_id, root=source.root)
+    if source.not_before:
+        due_at = source.not_before
+        return msgspec.structs.replace(job, status="waiting", reason="delay", due_at=due_at, not_before=due_at)
+    return job
+
+
+def find_job(reader: Reader, name: JobName) -> Row[JobRecord]:
+    """Read a job. Raise `JobNotFoundError` if there is none."""
+    return require_jobs(reader, [name])[0]
+
+
+def find_job_at(reader: Reader, name: JobName, position: int | None, *, retired: bool = False) -> Row[JobRecord]:
+    """Act like `find_job`, but raise `JobConflictError` if `position` is given and is not the job's last record.
+
+    With `retired`, also find the job of a retired handler. That scans all jobs, since the handler's stream is unknown.
+    """
+    found = []
+    if retired and name.handler not in read_handlers(reader):
+        rows = store.scan_valid(reader, JOBS, store.prefix_end(JOBS))
+        found = [row for row in rows if (row.record.handler, row.record.op_id) == (name.handler, name.op_id)]
+    row = found[-1] if found else find_job(reader, name)
+    if position not in (None, row.position):
+        problem = f"it has changed (now at position {row.position}, expected {position}); read it again"
+        raise JobConflictError(name.handler, name.op_id, problem)
+    return row
+
+
+def read_backlog(reader: Reader, handler: str, stream: str, limit: int, after: int = 0) -> BacklogPage:
+    """Read the jobs of up to `limit` operations after a handler's cursor and position `after`."""
+    wanted = [store.HANDLERS + handler.encode(), handler_cursor_key(handler), store.EPOCHS + stream.encode()]
+    saved, cursor_row, epoch_row = reader.get(wanted)
+    if saved is None:
+        return BacklogPage([], 0, 0, is_last=True)
+    cursor = decode_row(cursor_row, records.CursorRow).cursor if cursor_row else 0
+    epoch = epoch_of(epoch_row)
+    after = max(after, cursor, decode_row(saved, HandlerRow).start, epoch.start, epoch.floor)
+    page = reader.read_operations(stream, after, limit)
+    operations = [decode_envelope(operation) for operation in page.operations]
+
+    wanted = []
+    for operation in operations:
+        identity = (stream, operation.epoch, operation.op_id)
+        wanted.append(JOBS + job_key(handler, operation.position))
+        wanted += (keys.submission_key(*identity), keys.labels_key(handler, *identity))
+    rows = reader.get(wanted) if wanted else []
+
+    jobs = []
+    for index, operation in enumerate(operations):
+        row, submission, labels = rows[3 * index : 3 * index + 3]
+        if row is not None:
+            jobs.append(row)
+        elif not operation.repeated:  # An erased operation gets no new job.
+            job = _unrecorded(handler, operation.position, operation, submission, labels)
+            jobs.append(Row(b"", 0, job, bytes(operation.operation)))
+    return BacklogPage(jobs, cursor, page.through, page.is_last)
+
+
+def unrecorded_jobs(
+    reader: Reader, handler: str, stream: str, page_size: int = PAGE_RECORDS, after: int = 0
+) -> Iterator[Row[JobRecord]]:
+    """Yield a handler's jobs that have no record, in log order. Pages grow from `page_size` while they have none."""
+    while True:
+        page = read_backlog(reader, handler, stream, page_size, after)
+        jobs = [row for row in page.jobs if not row.position]
+        yield from jobs
+        if page.is_last:
+            return
+        after = page.through
+        if not jobs:
+            page_size = max(page_size, PAGE_RECORDS)
+
+
+def list_jobs(
+    reader: Reader, handler: str | None = None, statuses: Collection[JobStatus] = records.STATUSES
+) -> Iterator[Row[JobRecord]]:
+    """Yield jobs in log order. A job that changes meanwhile may be missed or appear twice."""
+    sources: list[Iterator[Row[JobRecord]]] = []
+    for name, saved in read_handlers(reader).items():
+        if handler not in (None, name):
+            continue
+        if "pending" in statuses or "waiting" in statuses:
+            backlog = unrecorded_jobs(reader, name, saved.stream)
+            sources.append(row for row in backlog if row.record.status in statuses)
+        sources += [store.checked(store.scan_all(reader, keys.status_prefix(status, name))) for status in statuses]
+    yield from heapq.merge(*sources, key=lambda row: row.record.operation)
+
+
+def children_of(reader: Reader, parent: bytes) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that the job with the `job_key` `parent` has submitted, in the order of their submission."""
+    handlers = read_handlers(reader)
+    submissions = store.checked(store.scan_all(reader, keys.CHILDREN + parent))
+    while page := [row.record for row in islice(submissions, PAGE_RECORDS)]:
+        names = [
+            JobName(handler, submission.op_id, submission.epoch, saved.stream)
+            for submission in page
+            for handler, saved in handlers.items()
+            if saved.stream == submission.stream
+        ]
+        yield from filter(None, find_jobs(reader, names))
+
+
+def labelled_jobs(reader: Reader, labels: records.Labels) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that have all of some labels, in the order of their submission."""
+    prefixes = [keys.label_prefix(*label) for label in labels]
+    if len(prefixes) > 1:  # Start from a rare label if there is one.
+        prefixes.sort(key=lambda prefix: len(first_rows(reader, prefix, PAGE_RECORDS)))
+    rows = store.checked(store.scan_all(reader, prefixes[0]))
+    while page := [row.record for row in islice(rows, PAGE_RECORDS)]:
+        matches = [record for record in page if set(labels) <= set(record.labels)]
+        names = [JobName(record.handler, record.op_id, record.epoch, record.stream) for record in matches]
+        yield from filter(None, find_jobs(reader, names))
+
+
+def search_jobs(
+    reader: Reader, handler: str | None, statuses: Collection[JobStatus], labels: records.Labels, parent: JobName | None
+) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that match all filters. See `App.jobs`."""
+    if parent is not None:
+        (row,) = find_jobs(reader, [parent])
+        candidates = children_of(reader, key_of(row.record)) if row else iter(())
+    elif labels:
+        candidates = labelled_jobs(reader, labels)
+    else:
+        candidates = list_jobs(reader, handler, statuses)
+    for row in candidates:
+        job = row.record
+        if handler in (None, job.handler) and job.status in statuses and set(labels) <= set(job.labels):
+            yield row
+
+
+def with_backlog(reader: Reader, streams: dict[str, str]) -> set[str]:
+    """Return the handlers that have operations after their cursors. `streams` maps handlers to their streams."""
+    wanted = [key for name, stream in streams.items() for key in backlog_keys(name, stream)]
+    rows = get_all(reader, wanted)
+    return {name for name, stream in streams.items() if has_backlog(*map(rows.get, backlog_keys(name, stream)))}
+
+
+def backlog_keys(handler: str, stream: str) -> tuple[bytes, bytes]:
+    """Return the keys of the rows that `has_backlog` compares."""
+    return store.STREAMS + stream.encode(), handler_cursor_key(handler)
+
+
+def has_backlog(stream_row: Row[Any] | None, cursor_row: Row[Any] | None) -> bool:
+    """Return whether a stream has operations after a handler's cursor."""
+    if stream_row is None or not int.from_bytes(stream_row.value):
+        return False
+    return cursor_row is None or stream_row.position > decode_row(cursor_row, records.CursorRow).cursor
+
+
+def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
+    """Return the position of the operation of each handler's oldest unfinished job, if it has one.
+
+    `streams` maps the handlers to their streams. Handlers with few unfinished jobs share one read. Outside a
+    `Decision`, a job that changes meanwhile may be missed.
+    """
+    positions: dict[str, list[int]] = {name: [] for name in streams}
+    for name in with_backlog(reader, streams):
+        positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, streams[name], 1), 1)]
+    for status in records.UNFINISHED:
+        start = prefix = keys.JOB_STATUSES + keys.name_key(status)
+        limit = 1
+        while rows := reader.scan(start, store.prefix_end(prefix), limit):
+            limit = min(16 * limit, PAGE_RECORDS)
+            for row in rows:  # A corrupt job is unfinished too.
+                name = row.key[len(prefix) + 1 : -8].decode(errors="replace")
+                positions.get(name, []).append(int.from_bytes(row.key[-8:]))
+            last = rows[-1].key
+            start = max(store.prefix_end(last[:-8] or prefix), last + b"\x00")  # Skip the rest of that handler.
+    return {name: min(found) for name, found in positions.items() if found}
+
+
+def finished_through(reader: Reader, streams: dict[str, str]) -> int:
+    """Return a position through which all jobs of some handlers are finished, even while other workers change them."""
+    head = after = reader.head()
+    positions = [head + 1, *first_unfinished(reader, streams).values()]
+    end = reader.head()
+    while after < end and (rows := reader.read_log(after, PAGE_RECORDS)):
+        jobs = (row.record for row in rows if isinstance(row.record, JobRecord))
+        positions += [job.operation for job in jobs if job.handler in streams and job.status in records.UNFINISHED]
+        after = rows[-1].position
+    return min(positions) - 1
+
+
+def check_finished(reader: Reader, stream: str, through: int) -> None:
+    """Raise `InvalidCompactionError` if an unfinished job needs an operation at or before a position."""
+    streams = {name: stream for name, saved in read_handlers(reader).items() if saved.stream == stream}
+    if not streams:
+        return
+    for name, first in first_unfinished(reader, streams).items():
+        if first <= through:
+            reason = f"handler {name!r} has an unfinished job for position {first}; let it finish or cancel it"
+            raise InvalidCompactionError(stream, reason, CURSOR_PREFIX + name)
+
+
+def check_not_awaited(reader: Reader, stream: str, through: int) -> None:
+    """Raise `InvalidCompactionError` if an unfinished job has submitted or waited for a job at or before a position.
+
+    This reads the calls of all unfinished jobs, so the caller must not hold the writer lock.
+    """
+    if all(saved.stream != stream for saved in read_handlers(reader).values()):
+        return
+    epoch = epoch_of(reader.get([store.EPOCHS + stream.encode()])[0])
+    for waiter, awaited in _awaited_jobs(reader):
+        if awaited.stream == stream and max(epoch.start, epoch.floor) < awaited.operation <= through:
+            reason = (
+                f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read job {awaited.op_id!r} at position "
+                f"{awaited.operation}; let it finish or cancel it"
+            )
+            raise InvalidCompactionError(stream, reason, CURSOR_PREFIX + awaited.handler)
+
+
+def _awaited_jobs(reader: Reader) -> Iterator[tuple[JobRecord, JobRecord]]:
+    """Yield each unfinished job with each job that it has submitted or waited for."""
+    for status in records.UNFINISHED:
+        for row in store.checked(store.scan_all(reader, keys.JOB_STATUSES + keys.name_key(status))):
+            if row.record.is_new:
+                continue
+            watched = [JOBS + call.record.key for call in read_calls(reader, row.record) if call.record.kind == "watch"]
+            for awaited in chain(
+                children_of(reader, key_of(row.record)), filter(None, get_all(reader, watched).values())
+            ):
+                yield row.record, awaited.record
+
+
+def read_payloads(reader: Reader, jobs: Sequence[Row[JobRecord]]) -> list[bytes]:
+    """Return the operation of each job as JSON, reading only those that the rows lack. It is empty after compaction."""
+    wanted = [store.identity_key(row.record.stream, row.record.epoch, row.record.op_id) for row in jobs]
+    found = get_all(reader, [key for key, row in zip(wanted, jobs, strict=True) if not row.value])
+    payloads = []
+    for key, row in zip(wanted, jobs, strict=True):
+        operation = found.get(key)
+        payloads.append(tombstones.operation_of(operation).record.payload if operation else row.value)
+    return payloads
+
+
+def read_calls(reader: Reader, job: JobRecord) -> list[Row[CallRecord]]:
+    """Read the `CallRecord` of each call of a job, in no particular order."""
+    prefix = keys.CALLS + key_of(job)
+    return list(store.checked(store.scan_range(reader, prefix, store.prefix_end(prefix), _KEYS_PER_READ)))
+
+
+def read_effects(reader: Reader, encoded_keys: Sequence[bytes]) -> list[Row[records.EffectEntry] | None]:
+    """Read the state of each effect, or `None` if it is new or pruned."""
+    wanted = [row_keys(key) for key in encoded_keys]
+    rows = get_all(reader, [key for closed, _, opened in wanted for key in (closed, opened)])
+    return [rows[closed] or rows[opened] for closed, _, opened in wanted]
+
+
+def read_callers(reader: Reader, kind: str, encoded_key: bytes) -> Iterator[Row[CallRecord]]:
+    """Yield the `CallRecord` of the direct call and of each job that used an effect or step, or waited for a job."""
+    return store.checked(store.scan_all(reader, keys.CALLERS + keys.callee_key(kind, encoded_key)))
+
+
+def read_waiters(reader: Reader, topic: bytes) -> list[Row[JobRecord]]:
+    """Read the jobs that wait for a topic."""
+    prefix = keys.waiters_prefix(topic)
+    return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
+
+
+def is_needed(reader: Reader, record: records.EffectEntry | records.StepRecord) -> bool:
+    """Return whether an unfinished job will replay an effect or step."""
+    calls = read_callers(reader, "step" if isinstance(record, records.StepRecord) else "effect", record.key)
+    jobs = (reader.get([JOBS + call.record.job])[0] for call in calls)
+    return any(job and job.record.status in records.UNFINISHED for job in jobs)
+
+
+def is_active(job: JobRecord) -> bool:
+    """Return whether a job is unfinished, or a worker still has something to do for it."""
+    return job.status in records.UNFINISHED or bool(job.owner) or job.holds_order or job.cancels_children
+
+
+def find_unfinished_waiter(reader: Reader, job: JobRecord) -> JobRecord | None:
+    """Return an unfinished job that may read a job's result: its parent, or a job that has waited for it."""
+    waiters = [call.record.job for call in read_callers(reader, "watch", key_of(job))]
+    if job.parent:
+        waiters.append(job.parent)
+    rows = get_all(reader, [JOBS + key for key in waiters]).values()
+    return next((row.record for row in rows if row and row.record.status in records.UNFINISHED), None)
+
+
+def info_of(row: Row[JobRecord]) -> JobInfo:
+    """Return the public form of a job, with its result as plain JSON."""
+    job = row.record
+    return JobInfo(
+        handler=job.handler,
+        id=job.op_id,
+        status=job.status,
+        reason=job.reason,
+        error=job.error,
+        result=decode_json(job.result) if job.result else None,
+        due_at=job.due_at if job.status == "waiting" else None,
+        key=decode_key(job.effect) if job.effect else None,
+        wait=job.wait,
+        failures=job.failures,
+        stream=job.stream,
+        epoch=job.epoch,
+        submitted_at=job.submitted_at,
+        updated_at=job.at,
+        operation_position=job.operation,
+        position=row.position,
+        labels=dict(job.labels),
+        parent=(keys.split_job_key(job.parent)[0], job.parent_id) if job.parent else None,
+        worker=job.worker if job.status == "running" else None,
+    )

@@ -1,0 +1,115 @@
+"""The state of the events and jobs that a job can wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+from operator import attrgetter
+from typing import Any
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.model.reading import get_all, read_waiters
+from journal._core.jobs.model.states import notify
+from journal._job_keys import JOBS, Topic
+from journal._records import FINISHED, CallRecord, EventRecord, JobRecord
+from journal._store import WATCHED, Reader, Row, Write
+
+
+class Inbox:
+    """The values that were delivered to one job, as last read, and which of them its waits have taken."""
+
+    def __init__(self, job: bytes) -> None:
+        self._job = job
+        self._values: dict[str, list[Row[EventRecord]]] = {}
+        self._taken_by: dict[bytes, int] = {}
+
+    def read(self, reader: Reader, name: str | None = None) -> None:
+        """Read the values again: those of one name, or all."""
+        prefix = keys.EVENTS + self._job if name is None else keys.events_prefix(self._job, name)
+        values: dict[str, list[Row[EventRecord]]] = {}
+        for row in sorted(store.checked(store.scan_all(reader, prefix)), key=attrgetter("position")):
+            values.setdefault(row.record.name, []).append(row)
+        self._values.update(values)
+
+    def note_call(self, call: CallRecord) -> None:
+        """Take account of the latest record of a call."""
+        if call.kind == "wait" and not call.sources:
+            self._taken_by[call.key] = call.answer[0] if call.answer else 0
+
+    def next_value(self, name: str) -> Row[EventRecord] | None:
+        """Return the first value of a name that no wait has taken or rejected."""
+        used = self.used()
+        return next((row for row in self._values.get(name, ()) if row.position not in used), None)
+
+    def value_at(self, name: str, position: int) -> Row[EventRecord] | None:
+        """Return the value that was delivered at a position."""
+        return next((row for row in self._values.get(name, ()) if row.position == position), None)
+
+    def used(self) -> frozenset[int]:
+        """Return the positions of the values that were taken or rejected, and of the expiries."""
+        rows = (row for rows in self._values.copy().values() for row in rows)
+        void = [row.position for row in rows if row.record.value is None or row.record.error is not None]
+        return frozenset([*void, *self._taken_by.copy().values()])
+
+
+def event_topic(name: str) -> bytes:
+    """Return the topic of a job's values with a name."""
+    return Topic.EVENT + name.encode()
+
+
+def event_names(topics: Iterable[bytes]) -> list[str]:
+    """Return the names in the event topics among `topics`."""
+    return [topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)]
+
+
+def job_topic(job: JobRecord) -> bytes:
+    """Return the topic of a job's end."""
+    return Topic.JOB + keys.key_of(job)
+
+
+def finished_jobs(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, Row[JobRecord]]:
+    """Read the jobs of the job topics among `topics`, and return those that have finished, by topic."""
+    rows = get_all(reader, [JOBS + topic[1:] for topic in topics if topic.startswith(Topic.JOB)])
+    return {Topic.JOB + key[1:]: row for key, row in rows.items() if row and row.record.status in FINISHED}
+
+
+def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:
+    """Return whether one of the jobs in `topics` has finished, or one of the events has a value that is not in `used`."""
+    for name in event_names(topics):
+        if any(row.position not in used for row in store.scan_all(reader, keys.events_prefix(job, name))):
+            return True
+    return bool(finished_jobs(reader, topics))
+
+
+def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[bytes, Row[Any]]:
+    """Read the sources of a wait that are ready. Return the finished job or the next value of each, by topic."""
+    ready: dict[bytes, Row[Any]] = {**finished_jobs(reader, topics)}
+    for name in event_names(topics):
+        inbox.read(reader, name)
+        if value := inbox.next_value(name):
+            ready[event_topic(name)] = value
+    return ready
+
+
+def read_sources(reader: Reader, job: JobRecord) -> tuple[bytes, ...]:
+    """Read the sources of the `wait_all` that is a job's only wait."""
+    (call,) = reader.get([keys.CALLS + keys.key_of(job) + keys.callee_key("wait", job.gather or b"")])
+    return call.record.sources if call else ()
+
+
+def watch(topics: Iterable[bytes]) -> Write:
+    """Return the write that makes the jobs in `topics` look for waiters when they finish. Other jobs read nothing."""
+    return Write(rows=[(WATCHED + topic[1:], b"\x01") for topic in topics if topic.startswith(Topic.JOB)])
+
+
+def wake_watchers(reader: Reader, job: JobRecord, at: int) -> list[Write]:
+    """Return the writes that wake the jobs that wait for `job`, which is watched and is finishing."""
+    waiters = read_waiters(reader, job_topic(job))
+    return [Write(rows=[(WATCHED + keys.key_of(job), None)]), *(notify(row, at) for row in waiters)]
+
+
+def in_checking_order(topics: Iterable[bytes]) -> list[bytes]:
+    """Sort the sources of a `wait_all`. The job waits for the first one that is not ready, and then for the next.
+
+    The order is unrelated to that in which they become ready, so n sources need only about ln(n) such checks.
+    """
+    return sorted(topics, key=store.digest)

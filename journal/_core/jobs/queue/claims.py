@@ -1,0 +1,535 @@
+"""Chooses and claims the next jobs of one worker, for all of its handlers at once.
+
+Handlers take turns. Within a handler, the highest priority goes first, and then the kinds of lanes take turns. A lane
+is in the order in which its jobs became due. The cost depends neither on the number of idle handlers, nor on that of
+sleeping or finished jobs.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.limits import limits
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import AppContext, HandlerSpec
+from journal._core.jobs.model.states import appended, change, combine
+from journal._core.jobs.queue import intake
+from journal._core.jobs.queue.lanes import PAGE_JOBS, Backlog, Lane, Share
+from journal._core.requests import Read, Steps, Together
+from journal._job_keys import LaneKind, Topic
+from journal._records import JobRecord, LimitRecord, WorkerRow
+from journal._store import PAGE_RECORDS, TIME_MAX, Basis, Conflict, Decision, Reader, Receipt, Row, Write
+from journal.errors import CorruptRecordError, error_text
+
+Result = Receipt | Conflict | BaseException
+
+_TIMER_TAKEOVER_NS: Final = 250_000_000
+
+
+class Claim(msgspec.Struct, frozen=True):
+    """A job that the worker has to execute. `payload` is its operation as JSON, or empty if that was not read."""
+
+    row: Row[JobRecord]
+    payload: bytes
+    has_history: bool
+
+
+class Round(msgspec.Struct):
+    """The result of `Queue.claim`.
+
+    Attributes:
+        results: The result of each write that shared the commit.
+        changed: All job records that the commit appended.
+        errors: The errors that kept some jobs from being claimed.
+        has_progressed: Whether another round may achieve something at once.
+    """
+
+    claims: list[Claim] = []
+    results: list[Result] = []
+    changed: list[Row[JobRecord]] = []
+    errors: list[BaseException] = []
+    has_progressed: bool = False
+
+
+class _Choice(msgspec.Struct):
+    """A job that was taken from a lane. It is claimed, unless it has a `write` that parks or delays it instead.
+
+    Attributes:
+        needs_slot: False if the job is expected to wait in line for a limit, and may do nothing else.
+    """
+
+    handler: HandlerSpec
+    lane: Lane
+    basis: Basis
+    job: intake.NewJob
+    payload: bytes
+    counts: tuple[bytes, ...] = ()
+    write: Write | None = None
+    needs_slot: bool = True
+
+
+class Queue:
+    """One worker's view of the queue. Only its dispatcher's thread may use it, except for `invalidate` and `submitted`.
+
+    Attributes:
+        worker: The worker's ID, under which jobs can be assigned to it.
+        is_stale: Whether `invalidate` was called since the last survey.
+        next_timer_at: When this worker should fire the first row of `TIMERS`.
+        unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
+        foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
+        blocked: The handlers whose limits are full, each with the time at which they may have room.
+    """
+
+    def __init__(self, app: AppContext, handlers: Collection[HandlerSpec], worker: int) -> None:
+        self.worker = worker
+        self.is_stale = True
+        self.next_timer_at = TIME_MAX
+        self.unadmitted: dict[str, int] = {}
+        self.foreign_lanes: dict[bytes, int] = {}
+        self.blocked: dict[str, int] = {}
+        self.handlers = {handler.name: handler for handler in handlers}
+        self._app = app
+        self._workers: dict[int, WorkerRow] = {}
+        self._lanes: dict[str, dict[bytes, Lane]] = {}  # only for the handlers that may have work
+        self._paused: set[str] = set()
+        self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
+        self._is_isolating = False
+        self._head = 0
+        self._is_growing = False
+        self._listed: list[bytes] = []
+        self._submitted: deque[str] = deque()
+        self._turns: dict[tuple[str, int], int] = {}
+        self._turn_numbers = itertools.count(1)
+
+    # Finding work
+
+    def invalidate(self) -> None:
+        """Make the next `survey` read everything, even if the log has not grown."""
+        self.is_stale = True
+
+    def submitted(self, stream: str) -> None:
+        """Note that this process has appended to a stream."""
+        self._submitted.append(stream)
+
+    def survey(self) -> Steps[bool]:
+        """Find the handlers that have work, and the next timer. Return whether a worker was listed or unlisted.
+
+        While the log does not grow, only its head is read.
+        """
+        if not self._is_growing and not self.is_stale and (yield Read(_read_head, basis=set())) == self._head:
+            return False
+        listed = self._listed
+        try:
+            basis: Basis = set()
+            yield Read(partial(self._survey, basis), basis=basis)
+        except BaseException:
+            self.invalidate()
+            raise
+        return self._listed != listed
+
+    def _survey(self, basis: Basis, reader: Reader) -> None:
+        self.is_stale = False  # Another thread may call `invalidate` during the reads.
+        # In this order, a job is found even if another worker fires its timer between the reads.
+        head, handlers, timers, ready, workers = store.read_together(
+            reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
+        )
+        self._is_growing = head != self._head
+        self._head = head
+        self._listed = workers
+        self._note_handlers(handlers)
+        self._note_timer(timers)
+        self._survey_lanes(ready, basis, reader)
+
+    def share_with(self, workers: dict[int, WorkerRow]) -> None:
+        """Note the live background workers, by ID. If they have changed, so have the shares of the cached jobs."""
+        if workers.keys() != self._workers.keys():
+            self.invalidate()  # Another worker may now be the one that fires timers.
+            for lanes in self._lanes.values():
+                for lane in lanes.values():
+                    lane.forget()
+        self._workers = workers
+
+    def _read_handlers(self, reader: Reader) -> list[Row[Any] | None]:
+        wanted = [keys.ISOLATED]
+        for handler in self.handlers.values():
+            wanted += (*reading.backlog_keys(handler.name, handler.stream), keys.pause_key("handler", handler.name))
+        return reader.get(wanted)
+
+    def _note_handlers(self, found: list[Row[Any] | None]) -> None:
+        self._paused.clear()
+        isolated, *rows = found
+        self._is_isolating = isolated is not None
+        self.blocked.clear()
+        for index, handler in enumerate(self.handlers.values()):
+            last, cursor, pause = rows[3 * index : 3 * index + 3]
+            if pause is not None:
+                self._paused.add(handler.name)
+            if last is not None and reading.has_backlog(last, cursor):
+                self._note_backlog(handler, last.position)
+
+    def _note_backlog(self, handler: HandlerSpec, position: int) -> None:
+        if handler.needs_intake:
+            self.unadmitted.setdefault(handler.name, position)
+            return
+        lanes = self._lanes.setdefault(handler.name, {})
+        if b"" not in lanes:
+            lanes[b""] = Backlog(handler, self._app.ctx.monotonic)
+        lanes[b""].has_more = True
+
+    def _survey_lanes(self, rows: list[Row[JobRecord]], basis: Basis, reader: Reader) -> None:
+        """Find the first jobs of every lane, from the first `rows` of `READY`. A further read skips the rest of a lane."""
+        for lanes in self._lanes.values():
+            for prefix in [prefix for prefix in lanes if prefix]:
+                del lanes[prefix]
+        self.foreign_lanes = {}
+        while rows:
+            groups = [list(group) for _, group in itertools.groupby(rows, lambda row: keys.lane_prefix(row.record))]
+            for group in groups:
+                if lane := self._lane_of(group[0].record):
+                    share = self._share(group[0].record.handler, lane)
+                    lane.fill(group, share, basis, has_more=group is groups[-1] and len(rows) == PAGE_JOBS)
+            if isinstance(rows, store.LastPage):
+                return
+            rows = _read_ready(reader, store.prefix_end(keys.lane_prefix(rows[-1].record)))
+
+    def _lane_of(self, job: JobRecord) -> Lane | None:
+        """Return the lane of a ready job, or `None` if this worker may not claim it."""
+        prefix = keys.lane_prefix(job)
+        if job.handler not in self.handlers:
+            return None
+        if job.assignee not in (0, self.worker):
+            self.foreign_lanes[prefix] = job.assignee
+            return None
+        lanes = self._lanes.setdefault(job.handler, {})
+        if prefix not in lanes:
+            lanes[prefix] = Lane(prefix, keys.lane_kind(job))
+        return lanes[prefix]
+
+    def _share(self, handler: str, lane: Lane) -> Share:
+        peers = sorted(number for number, worker in self._workers.items() if handler in worker.handlers)
+        is_assigned = lane.prefix.endswith(store.pack_u64(self.worker))
+        if self.worker not in peers or is_assigned:
+            return Share()
+        return Share(peers.index(self.worker), len(peers), max(self._workers[peer].concurrency for peer in peers))
+
+    def read_next_timer(self, reader: Reader) -> None:
+        """Update `next_timer_at`."""
+        self._note_timer(_read_first_timer(reader))
+
+    def _note_timer(self, rows: list[Row[Any]]) -> None:
+        if rows:
+            self.next_timer_at = self._firing_time(int.from_bytes(rows[0].key[1:9]), rows[0].record.at)
+        else:
+            self.next_timer_at = TIME_MAX
+
+    def _firing_time(self, due_at: int, written_at: int) -> int:
+        """Return when this worker should fire a timer.
+
+        If all workers fired it at once, all but one would conflict. So the first worker is on time, and the others step
+        in only if that one is busy or dead.
+        """
+        if self.worker == min(self._workers, default=self.worker):
+            return due_at
+        return max(due_at, written_at) + _TIMER_TAKEOVER_NS
+
+    def observe(self, changed: Iterable[Row[Any]]) -> None:
+        """Take account of records that this worker has written, which saves it a survey."""
+        for row in changed:
+            record = row.record
+            if isinstance(record, LimitRecord):
+                self.blocked.clear()
+                if record.check_at is not None:
+                    self.next_timer_at = min(self.next_timer_at, self._firing_time(record.check_at, record.at))
+            elif isinstance(record, JobRecord):
+                self._observe_job(record)
+
+    def _observe_job(self, job: JobRecord) -> None:
+        backlog = self._lanes.get(job.handler, {}).get(b"")
+        if isinstance(backlog, Backlog):
+            backlog.note_recorded(job)
+        if keys.is_ready(job):
+            if lane := self._lane_of(job):
+                lane.has_more = True
+                if lane.jobs and job.priority > lane.jobs[-1].record.priority:
+                    lane.forget()
+        elif job.gather and not job.topics:
+            self.next_timer_at = 0
+        elif job.due_at is not None:
+            self.next_timer_at = min(self.next_timer_at, self._firing_time(job.due_at, job.at))
+
+    def needs_intake(self) -> bool:
+        """Return whether `admit` has anything to do."""
+        self._read_submitted()
+        return bool(self.unadmitted)
+
+    def admit(self) -> Steps[list[Row[Any]]]:
+        """Run the intake for one page of the next handler that needs it. Return the records that were written.
+
+        Call this only if `needs_intake` returns true.
+        """
+        name = next(iter(self.unadmitted))
+        position = self.unadmitted.pop(name)
+        progress = yield from intake.admit(self._app.ctx, self.handlers[name])
+        if progress.has_more:
+            self.unadmitted[name] = position if progress.through < position else 0
+        self.observe(progress.changed)
+        return progress.changed
+
+    def _read_submitted(self) -> None:
+        streams = set()
+        while self._submitted:
+            streams.add(self._submitted.popleft())
+        if streams:
+            for handler in self.handlers.values():
+                if handler.stream in streams:
+                    self._note_backlog(handler, 1)
+
+    # Choosing
+
+    def _may_start(self, handler: HandlerSpec, now: int) -> bool:
+        if handler.name in self._paused or self.blocked.get(handler.name, 0) > now:
+            return False
+        # An operation that the intake has yet to see may have a higher priority, or may replace a job.
+        depends_on_later_jobs = handler.priority is not None or handler.debounce is not None
+        return not (depends_on_later_jobs and self.unadmitted.get(handler.name))
+
+    def _choose(self, slots: int, excluded: set[LaneKind], errors: list[BaseException]) -> Steps[list[_Choice]]:
+        """Take jobs from the lanes until `slots` of them can be claimed. `excluded` has the kinds that may not start."""
+        now = self._app.ctx.now()
+        names = [name for name in self._lanes if self._may_start(self.handlers[name], now)]
+        rotation = deque(sorted(names, key=lambda name: self._turns.get((name, 0), 0)))
+        turns = self._turns.copy()
+        chosen: dict[bytes, _Choice] = {}
+        checked: set[Lane] = set()
+        while rotation and slots and len(chosen) < PAGE_RECORDS + slots:
+            handler = self.handlers[rotation.popleft()]
+            try:
+                lanes = yield from self._filled_lanes(handler, excluded, chosen, checked, slots)
+            except CorruptRecordError as error:  # This round must still record how the running jobs have ended.
+                errors.append(error)
+                continue
+            if not lanes:
+                continue
+            lane = min(lanes, key=partial(_rank, turns))
+            choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
+            chosen.setdefault(keys.key_of(choice.job.row.record), choice)
+            if choice.write is not None or not choice.needs_slot:
+                rotation.appendleft(handler.name)
+                continue
+            slots -= 1
+            rotation.append(handler.name)
+            turns[handler.name, lane.kind] = next(self._turn_numbers)
+            if lane.kind >= LaneKind.SUSPECT:
+                excluded.add(lane.kind)
+        return list(chosen.values())
+
+    def _filled_lanes(
+        self, handler: HandlerSpec, excluded: set[LaneKind], taken: dict[bytes, _Choice], checked: set[Lane], slots: int
+    ) -> Steps[list[Lane]]:
+        """Return a handler's lanes that have a job. `checked` has those that were read in this round."""
+        lanes = [lane for lane in self._lanes[handler.name].values() if lane.kind not in excluded]
+        for lane in lanes:
+            if lane.jobs and lane.is_contended and lane not in checked:
+                yield from lane.drop_claimed(slots)
+                checked.add(lane)
+            if not lane.jobs and lane.has_more:
+                yield from lane.refill(self._share(handler.name, lane), taken)
+                checked.add(lane)
+        return [lane for lane in lanes if lane.jobs]
+
+    def _prepare(self, handler: HandlerSpec, lane: Lane, row: Row[JobRecord]) -> Steps[_Choice]:
+        """Call those of the handler's functions that have to succeed before a job is claimed."""
+        ctx, payload = self._app.ctx, row.value
+        if handler.limits or (row.record.is_unprepared and (handler.labels or handler.priority)):
+            (payload,) = yield Read(partial(reading.read_payloads, jobs=[row]), basis=lane.basis)
+        job = intake.prepare(ctx, handler, row, payload)
+        if row.record.order is None:
+            job.fields["order"] = b""
+        choice = _Choice(handler, lane, lane.basis, job, payload)
+        if handler.limits and job.error is None:
+            try:
+                choice.counts = limits.counts_for(ctx, handler.limits, handler.schema.decode(payload))
+            except Exception as error:  # noqa: BLE001 - recorded
+                job.error = error_text(error, ctx.redact)
+            choice.needs_slot = bool(row.record.needs) or self._full_counts.isdisjoint(choice.counts)
+        now = ctx.now()
+        has_waited = bool(row.position) and row.record.status == "waiting"  # Another host's clock may be ahead.
+        is_delayed = row.record.is_new and row.record.not_before > now and not has_waited
+        if job.error is not None:
+            choice.write = intake.park_invalid(job, now)
+        elif is_delayed or (row.position and row.record.order is None):
+            choice.write = intake.enqueue(job, now)
+        return choice
+
+    # Claiming
+
+    def claim(
+        self, slots: int, others: Sequence[Write | Decision], *, is_busy: bool, has_suspect: bool
+    ) -> Steps[Round]:
+        """Claim up to `slots` jobs. The writes in `others` are applied first, in the same commit.
+
+        `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
+        `has_suspect` is whether one of those is a job whose process has died twice.
+        """
+        self._read_submitted()
+        outcome = Round()
+        excluded = {LaneKind.SUSPECT} if has_suspect else set()
+        if self._is_isolating:
+            excluded.add(LaneKind.ISOLATED)
+        choices = yield from self._choose(slots, excluded, outcome.errors)
+
+        now = self._app.ctx.now()
+        limited = [choice for choice in choices if choice.counts and choice.write is None]
+        groups = [[choice] for choice in choices if not choice.counts or choice.write is not None]
+        requests: list[Write | Decision] = [self._write(group[0], now) for group in groups]
+        if limited:
+            groups.append(limited)
+            requests.append(Decision(partial(self._claim_limited, limited, now)))
+        cursors = self._cursor_writes(now) if others or requests or not is_busy else {}
+        if others or requests or cursors:
+            results = yield Together([*others, *requests, *cursors.values()])
+            outcome.results = results[: len(others)]
+            self._note_results(outcome, results, groups, list(cursors))
+        self._drop_idle_lanes()
+        return outcome
+
+    def _write(self, choice: _Choice, now: int, **fields: Any) -> Write:
+        """Return the write that claims a job, or that `_prepare` has put in its place."""
+        write, job = choice.write, choice.job.row.record
+        if write is None:
+            is_isolated = keys.lane_kind(job) is LaneKind.ISOLATED
+            fields.update(choice.job.fields, owner=self._app.ctx.store.owner, worker=self._app.process)
+            claim = change(
+                choice.job.row, "claim", now, is_new=False, assignee=job.assignee, is_isolated=is_isolated, **fields
+            )
+            write = intake.first_write(choice.job, claim)
+            write.guards[keys.pause_key("handler", job.handler)] = 0
+            if is_isolated:
+                write.guards[keys.ISOLATED] = 0
+        write.basis = choice.basis
+        return write
+
+    def _claim_limited(self, choices: list[_Choice], now: int, reader: Reader, _: object) -> Write:
+        """Claim the jobs for which the limits have room. `answer` has the new `blocked` and the full counts.
+
+        A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
+        is, so that the usual rules choose the next one.
+        """
+        counts = limits.Counts(reader, now, self._app.limits)
+        counts.load(key for choice in choices for key in choice.counts)
+        writes, blocked, full = [], {}, set()
+        for choice in choices:
+            job = choice.job.row.record
+            key = keys.key_of(job)
+            own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
+            was_in_line = bool(job.needs) and job.needs == own_counts
+            since = job.limited_since if was_in_line else now
+            blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
+            if blocker is None and not choice.needs_slot:
+                continue
+            if blocker is None:
+                permit = next(self._app.permits)
+                for count in counts.load(choice.counts):
+                    count.take(key, self._app.ctx.store.owner, permit)
+                held = tuple(count.key for count in counts.load(choice.counts) if count.bounds.concurrency)
+                served = {"needs": (), "limited_since": 0} if was_in_line else {}
+                writes.append(self._write(choice, now, counts=held, permit=permit, **served))
+            elif limits.is_shared(blocker.key):
+                blocked[job.handler] = blocker.retry_at() or TIME_MAX
+            else:
+                full.add(blocker.key)
+                counts.add_waiter(blocker, own_counts, key)
+                line = {"topics": (Topic.LIMIT + blocker.key,), "needs": own_counts, "limited_since": since}
+                write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
+                writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
+        write = combine([*writes, *counts.writes()])
+        write.answer = blocked, full
+        return write
+
+    def _cursor_writes(self, now: int) -> dict[Backlog, Write]:
+        writes = {}
+        for name, lanes in self._lanes.items():
+            backlog = lanes.get(b"")
+            if isinstance(backlog, Backlog) and (position := backlog.take_cursor()) is not None:
+                writes[backlog] = intake.save_cursor(self.handlers[name], position, now)
+                writes[backlog].basis = backlog.basis
+        return writes
+
+    def _note_results(
+        self, outcome: Round, results: list[Result], groups: list[list[_Choice]], backlogs: list[Backlog]
+    ) -> None:
+        for result in results:
+            if isinstance(result, Receipt):
+                rows = appended(result)
+                self.observe(rows)
+                outcome.changed += [row for row in rows if isinstance(row.record, JobRecord)]
+        own = results[len(outcome.results) :]
+        advanced = [self._note_choices(outcome, group, result) for group, result in zip(groups, own, strict=False)]
+        for backlog, result in zip(backlogs, own[len(groups) :], strict=True):
+            if isinstance(result, Receipt):
+                advanced.append(backlog.has_more)  # The pages that were read may have had only cancelled jobs.
+            else:
+                backlog.forget()
+                backlog.has_more = False
+        outcome.errors += [result for result in own if isinstance(result, BaseException)]
+        has_failed = any(isinstance(result, BaseException) for result in results)
+        outcome.has_progressed = bool(outcome.claims) or ((bool(outcome.results) or any(advanced)) and not has_failed)
+
+    def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> bool:
+        """Take account of the write for some jobs. Return false if it found only that their limits are full."""
+        if not isinstance(result, Receipt):
+            for choice in choices:
+                choice.lane.forget()
+            self.invalidate()
+            return True
+        if result.write.answer:
+            blocked, self._full_counts = result.write.answer
+            self.blocked.update(blocked)
+        written = {keys.key_of(row.record): row for row in appended(result) if isinstance(row.record, JobRecord)}
+        for choice in choices:
+            row = written.get(keys.key_of(choice.job.row.record))
+            if row is not None and row.record.status == "running":
+                outcome.claims.append(Claim(row, choice.payload, has_history=not choice.job.row.record.is_new))
+                self._turns[choice.handler.name, 0] = next(self._turn_numbers)
+                self._turns[choice.handler.name, choice.lane.kind] = next(self._turn_numbers)
+        for choice in reversed(choices):
+            if keys.key_of(choice.job.row.record) not in written:
+                choice.lane.jobs.appendleft(choice.job.row)
+        return bool(written) or not all(choice.needs_slot for choice in choices)
+
+    def _drop_idle_lanes(self) -> None:
+        for name, lanes in list(self._lanes.items()):
+            for prefix in [prefix for prefix, lane in lanes.items() if lane.is_idle()]:
+                del lanes[prefix]
+            if not lanes:
+                del self._lanes[name]
+
+
+def _read_head(reader: Reader) -> int:
+    return reader.head()
+
+
+def _read_first_timer(reader: Reader) -> list[Row[Any]]:
+    return reading.first_rows(reader, keys.TIMERS, 1)
+
+
+def _read_ready(reader: Reader, start: bytes = b"") -> list[Row[JobRecord]]:
+    return reading.first_rows(reader, keys.READY, PAGE_JOBS, start)
+
+
+def _read_worker_keys(reader: Reader) -> list[bytes]:
+    return [row.key for row in store.scan_all(reader, store.WORKERS)]
+
+
+def _rank(turns: dict[tuple[str, int], int], lane: Lane) -> tuple[int, int, int, int]:
+    """Order a handler's lanes by their first jobs: by priority, by whose turn it is, and by when they became due."""
+    job = lane.jobs[0].record
+    due_at = job.ready_at or job.due_at or job.at
+    return -job.priority, turns.get((job.handler, lane.kind), 0), due_at, job.ready_after or job.operation

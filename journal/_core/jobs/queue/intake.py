@@ -1,0 +1,305 @@
+"""Saving an app's declarations, and recording new jobs whose place in the queue does not follow from log order."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from journal import _job_keys as keys, _records as records, _store as store
+from journal._codec.keys import check_name
+from journal._core.jobs.limits.limits import counts_for
+from journal._core.jobs.limits.pauses import replace_pause
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.model.declarations import Debounce, HandlerSpec
+from journal._core.jobs.model.states import appended, change, combine
+from journal._core.jobs.queue import schedules
+from journal._core.log.streams import read_stream
+from journal._core.requests import Context, Read, Steps
+from journal._limits import KEY_BYTES_MAX, LABELS_MAX
+from journal._records import CursorRow, HandlerRow, JobRecord, Labels
+from journal._store import PAGE_RECORDS, Basis, Decision, Reader, Row, Write
+from journal.errors import error_text
+
+Effects = Mapping[str, records.EffectRow]
+
+
+class NewJob(msgspec.Struct):
+    """A job that a worker is seeing for the first time.
+
+    Attributes:
+        fields: The `JobRecord` fields that the handler's functions have computed.
+        error: Why one of those functions failed.
+    """
+
+    row: Row[JobRecord]
+    fields: dict[str, Any] = {}
+    error: str | None = None
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """The result of `admit`: the records that it wrote, and the position of the last operation that it has read."""
+
+    changed: list[Row[Any]]
+    through: int
+    has_more: bool
+
+
+def register(ctx: Context, handlers: Collection[HandlerSpec], effects: Effects) -> Steps[None]:
+    """Save the new handlers and the new or changed effects. Raise `ValueError` and save none if a handler is invalid."""
+    head = yield Read(lambda reader: reader.head())
+    if not (yield Read(partial(_is_registered, handlers, effects))):
+        yield Decision(partial(_registration, handlers, effects, head, ctx.now()))
+
+
+def _is_registered(handlers: Collection[HandlerSpec], effects: Effects, reader: Reader) -> bool:
+    """Return whether everything is saved. Only a commit may reject a handler, since another process may be saving it."""
+    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()}
+    has_handlers = all(streams.get(handler.name) == handler.stream for handler in handlers)
+    return has_handlers and not _unsaved_effects(reader, effects)
+
+
+def _unsaved_effects(reader: Reader, effects: Effects) -> list[tuple[bytes, bytes | None]]:
+    """Return the rows to put for the effects that are new or have changed."""
+    declared = {store.EFFECT_NAMES + name.encode(): store.encode(effect) for name, effect in effects.items()}
+    saved = {key: row.value for key, row in reading.get_all(reader, declared).items() if row}
+    return [(key, value) for key, value in declared.items() if saved.get(key) != value]
+
+
+def _registration(
+    handlers: Collection[HandlerSpec], effects: Effects, head: int, at: int, reader: Reader, _: object
+) -> Write:
+    saved = reading.read_handlers(reader)
+    writes = []
+    for handler in handlers:
+        check_handler(reader, handler, saved)
+        if handler.name not in saved:
+            writes += _save_handler(reader, handler, head if handler.start == "end" else 0, at)
+    writes.append(Write(rows=_unsaved_effects(reader, effects)))
+    return combine(writes)
+
+
+def check_handler(reader: Reader, handler: HandlerSpec, saved: Mapping[str, HandlerRow]) -> None:
+    """Raise `ValueError` if a handler has changed its stream, or is new and does not say where to start."""
+    name, stream = handler.name, handler.stream
+    if name in saved:
+        if saved[name].stream != stream:
+            raise ValueError(
+                f"handler {name!r} belongs to stream {saved[name].stream!r}; use a new name for {stream!r}"
+            )
+    elif handler.start is None and read_stream(reader, stream)[1]:
+        raise ValueError(
+            f"handler {name!r} is new, but stream {stream!r} already has operations; if it was renamed, pass "
+            "its old name as name=; otherwise pass name= with start='beginning' or start='end'"
+        )
+
+
+def _save_handler(reader: Reader, handler: HandlerSpec, start: int, at: int) -> list[Write]:
+    name = handler.name
+    cursor, retirement = reader.get([reading.handler_cursor_key(name), keys.RETIRED + name.encode()])
+    if cursor:  # The handler is not new: `rebuild` dropped its corrupt row.
+        start = min(start, store.decode_row(cursor, CursorRow).cursor)
+    rows = [
+        (store.HANDLERS + name.encode(), store.encode(HandlerRow(handler.stream, start))),
+        (reading.handler_cursor_key(name), store.encode(CursorRow(start, handler.stream, at))),
+    ]
+    if retirement:
+        resumed = replace_pause(retirement, records.PauseRecord("handler", name, at))
+        return [Write(rows=rows), resumed, *schedules.skip_until(reader, name, at)]
+    return [Write(rows=rows)]
+
+
+def save_cursor(handler: HandlerSpec, position: int, at: int) -> Write:
+    """Return the write that moves a handler's cursor. Every job through that position must have a record."""
+    row = (reading.handler_cursor_key(handler.name), store.encode(CursorRow(position, handler.stream, at)))
+    return Write(guards={keys.RETIRED + handler.name.encode(): 0}, rows=[row])
+
+
+def labels_of(handler: HandlerSpec, operation: Any) -> Labels:
+    """Call a handler's `labels` function, and check its result."""
+    labels = handler.labels(operation) if handler.labels else {}
+    pairs = check_labels(labels)
+    if len(pairs) > LABELS_MAX:
+        raise ValueError(f"labels must return at most {LABELS_MAX} labels, not {len(pairs)}")
+    return pairs
+
+
+def check_labels(labels: Any) -> Labels:
+    """Return a mapping of labels as sorted pairs."""
+    if not isinstance(labels, Mapping):
+        raise TypeError(f"labels must be a dict of strings, not {type(labels).__name__}")
+    pairs = []
+    for name, value in labels.items():
+        checked = check_name(name, "the name of a label", KEY_BYTES_MAX)
+        pairs.append((checked, check_name(value, f"label {checked!r}", KEY_BYTES_MAX, empty=True)))
+    return tuple(sorted(pairs))
+
+
+def _priority_of(handler: HandlerSpec, operation: Any) -> int:
+    priority = handler.priority(operation) if handler.priority else 0
+    if not isinstance(priority, int):
+        raise TypeError(f"priority must return an int, not {type(priority).__name__}")
+    if abs(priority) > keys.PRIORITY_MAX:
+        raise ValueError(f"priority must return a 64-bit integer, not {priority}")
+    return int(priority)
+
+
+def order_of(ctx: Context, handler: HandlerSpec, payload: bytes) -> bytes:
+    """Return the `JobRecord.order` for an operation. The exceptions of `ordered_by` and of decoding propagate."""
+    if handler.ordered_by is None:
+        return b""
+    return ctx.codec.fingerprint(handler.ordered_by(handler.schema.decode(payload)))
+
+
+def try_order(ctx: Context, handler: HandlerSpec, payload: bytes) -> bytes | None:
+    """Act like `order_of`, but return `None` if that fails."""
+    with contextlib.suppress(Exception):
+        return order_of(ctx, handler, payload)
+    return None
+
+
+def prepare(ctx: Context, handler: HandlerSpec, row: Row[JobRecord], payload: bytes) -> NewJob:
+    """Compute a job's labels and priority, unless that was done before."""
+    job = NewJob(row, {"is_unprepared": False})
+    if not row.record.is_unprepared or (handler.labels is None and handler.priority is None):
+        return job
+    try:
+        operation = handler.schema.decode(payload)
+        priority = _priority_of(handler, operation)
+        labels = row.record.labels or labels_of(handler, operation)
+    except Exception as error:  # noqa: BLE001 - recorded
+        return NewJob(row, error=error_text(error, ctx.redact))
+    job.fields.update(labels=labels, priority=priority)
+    return job
+
+
+def first_write(job: NewJob, write: Write) -> Write:
+    """Complete a write that applies `NewJob.fields`: add the job's labels, and guard a job that had no record."""
+    record = job.row.record
+    identity = (record.stream, record.epoch, record.op_id)
+    if job.fields.get("labels") and not record.labels:
+        labels = records.LabelRecord(
+            record.handler, *identity, record.submitted_at, record.operation, job.fields["labels"]
+        )
+        write.records = [*write.records, labels]
+    if not job.row.position:  # Retention may have deleted the job since it was read.
+        write.guards[store.identity_key(*identity)] = record.operation
+    return write
+
+
+def park_invalid(job: NewJob, at: int, **fields: Any) -> Write:
+    """Return the write that parks a job for which one of the handler's functions has failed."""
+    write = change(job.row, "park", at, reason="invalid-operation", error=job.error, **job.fields | fields)
+    return first_write(job, write)
+
+
+def enqueue(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
+    """Return the write that records a new job as pending, or as waiting until the end of its delay."""
+    record = job.row.record
+    fields = job.fields | fields
+    not_before = max(not_before, record.not_before)
+    if not_before > at:
+        return first_write(job, change(job.row, "delay", at, reason="delay", due_at=not_before, **fields))
+    ready_at = max(record.submitted_at, not_before)
+    return first_write(job, change(job.row, "queue", at, ready_at=ready_at, ready_after=record.operation, **fields))
+
+
+def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
+    """Record one page of the jobs after a handler's cursor, and move the cursor."""
+    basis: Basis = set()
+    read = partial(reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS)
+    page: reading.BacklogPage = yield Read(read, basis=basis)
+    rows = [row for row in page.jobs if row.record.order is None and row.record.status not in records.FINISHED]
+    payloads = yield Read(partial(reading.read_payloads, jobs=rows), basis=basis)
+
+    now, through = ctx.now(), page.through
+    jobs, obstacle = [], []
+    for row, payload in zip(rows, payloads, strict=True):
+        try:
+            order = order_of(ctx, handler, payload)
+        except Exception as error:  # noqa: BLE001 - recorded
+            if row.record.status != "parked":
+                obstacle.append(park_invalid(NewJob(row, error=error_text(error, ctx.redact)), now))
+            through = row.record.operation - 1  # The cursor stays before this job, which holds back all later jobs.
+            break
+        jobs.append(prepare(ctx, handler, row, payload))
+        jobs[-1].fields["order"] = order
+    has_more = through == page.through and not page.is_last
+    if not jobs and not obstacle and through <= page.cursor:
+        return Progress([], page.through, has_more)
+
+    def decide(reader: Reader, _: object) -> Write:
+        writes = _place(reader, handler, jobs, now)
+        return combine([*writes, *obstacle, save_cursor(handler, through, now), Write(basis=basis)])
+
+    result = yield Decision(decide)
+    if isinstance(result, store.Conflict):
+        return Progress([], page.cursor, has_more=True)
+    return Progress(appended(result), page.through, has_more)
+
+
+def _place(reader: Reader, handler: HandlerSpec, jobs: list[NewJob], at: int) -> list[Write]:
+    """Return the writes that put new jobs into the queue, or behind the earlier jobs of their groups."""
+    prefix = keys.GROUP_HEADS + keys.name_key(handler.name)
+    heads = reading.get_all(reader, [prefix + job.fields["order"] for job in jobs if job.fields["order"]])
+    busy = {key.removeprefix(prefix) for key, head in heads.items() if head}
+    if handler.debounce is not None:
+        return _debounce(reader, handler.name, handler.debounce, jobs, busy, at)
+    writes = []
+    for job in jobs:
+        order = job.fields["order"]
+        writes.append(_record(job, at, is_behind=order in busy))
+        if order:
+            busy.add(order)
+    return writes
+
+
+def _record(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
+    if job.error is not None:
+        return park_invalid(job, at, **fields)
+    return enqueue(job, at, not_before, **fields)
+
+
+def _debounce(
+    reader: Reader, handler: str, debounce: Debounce, jobs: list[NewJob], busy: set[bytes], at: int
+) -> list[Write]:
+    """Act like `_place`, but let the last job of each group replace those that have not started."""
+    groups: dict[bytes, list[NewJob]] = {}
+    for job in jobs:
+        groups.setdefault(job.fields["order"], []).append(job)
+    writes, replaced = [], []
+    for order, (*earlier, last) in groups.items():
+        prefix = keys.ORDER_GROUPS + keys.name_key(handler) + order
+        queued = list(store.scan_valid(reader, prefix, store.prefix_end(prefix))) if order in busy else []
+        unstarted = [NewJob(row) for row in queued if row.record.is_new]
+        replaced += unstarted + earlier
+
+        oldest = (unstarted + earlier + [last])[0].row.record
+        debounced_at = oldest.debounced_at or oldest.submitted_at
+        not_before = last.row.record.submitted_at + debounce.quiet
+        if debounce.maximum is not None:
+            not_before = min(not_before, debounced_at + debounce.maximum)
+        is_behind = len(unstarted) < len(queued)
+        writes.append(_record(last, at, not_before, is_behind=is_behind, debounced_at=debounced_at))
+
+    watched = reading.get_all(reader, [store.WATCHED + keys.key_of(job.row.record) for job in replaced])
+    for job in replaced:
+        cancellation = change(job.row, "cancel", at, reason="superseded", is_behind=False, needs=(), **job.fields)
+        writes.append(first_write(job, cancellation))
+        if watched[store.WATCHED + keys.key_of(job.row.record)]:
+            writes += topics.wake_watchers(reader, job.row.record, at)
+    return writes
+
+
+def find_error(ctx: Context, handler: HandlerSpec, row: Row[JobRecord], payload: bytes) -> str | None:
+    """Return the error for which this code would park a job as `invalid-operation`, or `None`."""
+    try:
+        counts_for(ctx, handler.limits, handler.schema.decode(payload))
+        if row.record.order is None:
+            order_of(ctx, handler, payload)
+    except Exception as error:  # noqa: BLE001 - returned
+        return error_text(error, ctx.redact)
+    return prepare(ctx, handler, row, payload).error

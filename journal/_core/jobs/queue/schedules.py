@@ -1,0 +1,325 @@
+"""Schedules. A *tick* is an ordinary operation whose ID is its time, so any number of workers create one job for it."""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Collection, Iterator
+from datetime import UTC, datetime, time
+from functools import partial
+from itertools import islice, takewhile
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from cronsim import CronSim
+from msgspec.structs import replace
+
+from journal import _job_keys as keys
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import HandlerSpec, ScheduleSpec
+from journal._core.jobs.model.states import appended, combine, supersede
+from journal._core.log import append, restores
+from journal._core.log.hooks import Hooks
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import read_epoch, sequence_of
+from journal._core.requests import Context, Log, Read, Steps
+from journal._records import OperationRecord, ScheduleRecord, SubmissionRecord
+from journal._store import (
+    PAGE_RECORDS,
+    STREAMS,
+    TIME_MAX,
+    Conflict,
+    Decision,
+    Reader,
+    Receipt,
+    Row,
+    Write,
+    checked,
+    identity_key,
+    scan_all,
+)
+from journal.errors import SequenceConflictError
+
+_SECOND: Final = 1_000_000_000
+_LOOKBACK_TICKS_MAX: Final = 10_000
+"""After a long outage, this many missed ticks are counted. The latest is then found without visiting the others."""
+
+
+class _ChangedError(Exception):
+    """Another worker has moved the schedule, or it is held back."""
+
+
+def ticks_after(spec: ScheduleSpec, after: int) -> Iterator[int]:
+    """Yield the ticks later than a time, in increasing order. Times are nanoseconds since the epoch."""
+    if isinstance(spec.when, int):
+        interval = spec.when * _SECOND
+        yield from range((after // interval + 1) * interval, TIME_MAX, interval)
+        return
+    for local in CronSim(spec.when, datetime.fromtimestamp(after // _SECOND, spec.zone)):
+        tick = int(local.timestamp()) * _SECOND
+        if tick > after:  # In the second pass of a repeated hour, a fixed time maps to the first pass.
+            after = tick
+            yield tick
+
+
+def _due_ticks(spec: ScheduleSpec, after: int, now: int) -> Iterator[int]:
+    return takewhile(lambda tick: tick <= now, ticks_after(spec, after))
+
+
+def _latest_tick(spec: ScheduleSpec, after: int, now: int) -> tuple[int, int]:
+    """Return the last due tick, and a lower bound on the number of those before it. There must be one."""
+    if isinstance(spec.when, int):
+        interval = spec.when * _SECOND
+        return now // interval * interval, now // interval - after // interval - 1
+    ticks = list(islice(_due_ticks(spec, after, now), _LOOKBACK_TICKS_MAX))
+    latest, span = ticks[-1], 60 * _SECOND
+    while len(ticks) == _LOOKBACK_TICKS_MAX and now - span > latest:
+        if recent := deque(_due_ticks(spec, now - span, now), maxlen=1):
+            return recent[0], len(ticks)
+        span *= 2
+    return max([latest, *_due_ticks(spec, latest, now)]), len(ticks) - 1
+
+
+def tick_id(tick: int) -> str:
+    """Return the ID of a tick's job, such as `2027-01-01T05:00:00Z`."""
+    return f"{_moment(tick):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _moment(tick: int) -> datetime:
+    return datetime.fromtimestamp(tick // _SECOND, UTC)
+
+
+def run_now(ctx: Context, hooks: Hooks, name: str, actor: str, position: int | None) -> Steps[str | None]:
+    """Add a tick for the current second, and return its ID. See `Admin.run_schedule`."""
+    schedules = yield Read(read_schedules)
+    if name not in schedules:
+        raise ValueError(f"unknown schedule {name!r}; the journal has: {', '.join(schedules) or 'none'}")
+    stream, now = stream_of(name), ctx.now()
+    (last,) = yield Read(lambda reader: reader.get([STREAMS + stream.encode()]))
+    if position not in (None, last.position if last else 0):
+        return None
+    op_id = f"{tick_id(now)}-manual"  # With the ID of a tick, it would replace that tick.
+    expected = None if position is None else sequence_of(last)
+    schema = Schema(ctx.codec, datetime, {}, ctx.redact)
+    try:
+        (result,) = yield from append.append(ctx, hooks, stream, [(op_id, _moment(now))], actor, expected, schema)
+    except SequenceConflictError:
+        return None
+    return None if result.repeated else op_id
+
+
+def stream_of(name: str) -> str:
+    """Return the stream of a schedule's ticks."""
+    return f"schedule/{name}"
+
+
+def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:
+    """Read the schedules whose handlers have not been retired, by name."""
+    records = [row.record for row in checked(scan_all(reader, keys.SCHEDULES))]
+    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()} if records else {}
+    return {record.name: record for record in records if streams.get(record.name) == stream_of(record.name)}
+
+
+def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str, int]]:
+    """Save the new schedules. Return the time after which each has ticks, by name. Only a `Ticker` changes a schedule."""
+    specs = {handler.name: handler.schedule for handler in handlers if handler.schedule}
+    if not specs:
+        return {}
+    decide = partial(_registration, specs, ctx.now())
+    write = yield Read(partial(decide, _=None))
+    if write.records:
+        write = (yield Decision(decide)).write
+    starts: dict[str, int] = write.answer
+    return starts
+
+
+def _registration(specs: dict[str, ScheduleSpec], now: int, reader: Reader, _: object) -> Write:
+    rows = reading.get_all(reader, [keys.SCHEDULES + name.encode() for name in specs])
+    writes, starts = [], {}
+    for (name, spec), row in zip(specs.items(), rows.values(), strict=True):
+        starts[name] = row.record.since if row else now
+        if row is None:
+            writes.append(supersede(Row(b"", 0, ScheduleRecord(name, spec.when, spec.timezone, now, now)), now))
+    return replace(combine(writes), answer=starts)
+
+
+def _as_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> ScheduleSpec:
+    zone = UTC if saved.timezone == "UTC" else ZoneInfo(saved.timezone)
+    return replace(spec, when=saved.when, timezone=saved.timezone, zone=zone)
+
+
+def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> int:
+    """Return the time after which a changed schedule has ticks. It makes up for any ticks that the old one has missed."""
+    old = _as_saved(spec, saved)
+    next_tick = next(ticks_after(old, max(saved.since, saved.last_tick)), TIME_MAX)
+    days = _days_if_once_a_day(old)
+    if days is not None and days == _days_if_once_a_day(spec) and next_tick < TIME_MAX:
+        # Only the time of day has moved, so each date keeps exactly one tick.
+        midnight = datetime.combine(_moment(next_tick).astimezone(old.zone).date(), time(), spec.zone)
+        return int(midnight.timestamp()) * _SECOND - 1
+    return min(next_tick - 1, now)
+
+
+def _days_if_once_a_day(spec: ScheduleSpec) -> list[str] | None:
+    """Return the three fields that select the days, if a schedule has one fixed time of day."""
+    if isinstance(spec.when, int):
+        return None
+    minute, hour, *days = spec.when.split()
+    return days if minute.isdecimal() and hour.isdecimal() else None
+
+
+def skip_until(reader: Reader, name: str, at: int) -> list[Write]:
+    """Return the writes that keep a schedule, if there is one of this name, from having ticks up to a time."""
+    return [supersede(row, at, since=at) for row in reader.get([keys.SCHEDULES + name.encode()]) if row]
+
+
+class Ticker:
+    """Creates the ticks of one worker's schedules. It reads nothing until a tick is due.
+
+    `starts` has the result of `register`. All workers follow the saved `when` and time zone. A worker replaces those with
+    its own once no live background worker declares them, which serves both a rolling deployment and its rollback.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        hooks: Hooks,
+        handlers: Collection[HandlerSpec],
+        starts: dict[str, int],
+        *,
+        is_background: bool,
+    ) -> None:
+        self._ctx = ctx
+        self._hooks = hooks
+        self._starts = starts
+        self._is_background = is_background
+        self._schedules = {handler.name: (handler, handler.schedule) for handler in handlers if handler.schedule}
+        self._upcoming = [(0, name) for name in self._schedules]
+        self._held: set[str] = set()
+
+    def next_at(self) -> int:
+        """Return the time of the next tick, apart from those that are held back."""
+        return self._upcoming[0][0] if self._upcoming else TIME_MAX
+
+    def retry_held(self) -> None:
+        """Check the schedules again that were paused, had an unfinished job, met an error or differ from this code."""
+        for name in self._held:
+            heapq.heappush(self._upcoming, (0, name))
+        self._held.clear()
+
+    def add_due(self) -> Steps[list[str]]:
+        """Add the ticks that are due for some schedules, and return the streams of those that got one."""
+        now = self._ctx.now()
+        names: list[str] = []
+        streams: list[str] = []
+        while self.next_at() <= now and len(names) < PAGE_RECORDS:
+            names.append(heapq.heappop(self._upcoming)[1])
+        self._held.update(names)
+        rows = yield Read(partial(reading.get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
+        for name in names:
+            row = rows[keys.SCHEDULES + name.encode()]
+            handler, own = self._schedules[name]
+            # A failover may have lost the record.
+            current = row or Row(b"", 0, ScheduleRecord(name, own.when, own.timezone, self._starts[name], now))
+            if not _is_saved(own, current.record):
+                current = yield from self._replace_if_unused(current, own, now)
+            is_own = _is_saved(own, current.record)
+            spec = own if is_own else _as_saved(own, current.record)
+            after = max(current.record.since, current.record.last_tick)
+            next_at = next(ticks_after(spec, after), TIME_MAX)
+            if next_at <= now:
+                if (yield Read(partial(_is_held_back, handler=handler, spec=spec))):
+                    continue
+                yield from self._add(handler, spec, current, after, now)
+                streams.append(handler.stream)
+            if is_own:
+                self._held.discard(name)
+                heapq.heappush(self._upcoming, (next_at, name))
+        return streams
+
+    def _replace_if_unused(self, row: Row[ScheduleRecord], spec: ScheduleSpec, now: int) -> Steps[Row[ScheduleRecord]]:
+        """Save this worker's definition, unless another worker declares the saved one. Return the one that counts."""
+        saved = row.record
+        # Callers of `recover` are not listed as workers, so two releases would otherwise keep replacing each other's.
+        if not self._is_background and saved.since != self._starts[saved.name]:
+            return row
+        workers = yield Read(lambda _: reading.read_workers(self._ctx.store))
+        if any((saved.name, saved.when, saved.timezone) in worker.schedules for worker in workers.values()):
+            return row
+        since = _start_after_change(saved, spec, now)
+        result = yield supersede(row, now, when=spec.when, timezone=spec.timezone, since=since)
+        return next(iter(appended(result)), row)
+
+    def _add(
+        self, handler: HandlerSpec, spec: ScheduleSpec, row: Row[ScheduleRecord], after: int, now: int
+    ) -> Steps[None]:
+        skipped = 0
+        if spec.missed == "latest":
+            latest, skipped = _latest_tick(spec, after, now)
+            ticks = [latest]
+        else:
+            ticks = list(islice(_due_ticks(spec, after, now), PAGE_RECORDS if spec.overlap else 1))
+        moved = supersede(row, now, last_tick=ticks[-1])
+        moved.guards[keys.pause_key("handler", handler.name)] = 0
+        lost_until = yield from restores.lost_until(self._ctx)
+        maybe_lost = {tick_id(tick) for tick in ticks if tick <= lost_until}
+
+        def commit(request: Write | Decision, operations: list[OperationRecord]) -> Steps[Any]:
+            submissions = [
+                SubmissionRecord(each.stream, each.epoch, each.op_id, each.at, root=restores.BEFORE_RESTORE)
+                for each in operations
+                if each.op_id in maybe_lost
+            ]
+            whole = append.extended(request, replace(moved, records=[*moved.records, *submissions]))
+            result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
+            if not isinstance(result, Conflict):
+                return result
+            schedule, pause = result.rows[-2:]
+            if pause or (schedule.position if schedule else 0) != row.position or any(result.rows[1:-2]):
+                raise _ChangedError
+            return Conflict(result.rows[:-2])  # The stream has a new epoch.
+
+        new = yield Read(partial(_without_operation, stream=handler.stream, ticks=ticks))
+        _, drafts = append.encode_operations(handler.schema, handler.stream, [(tick_id(t), _moment(t)) for t in new])
+        try:
+            if drafts:
+                operations = append.Encoded(drafts, commit)
+                yield from append.append(self._ctx, self._hooks, handler.stream, operations, "", None, handler.schema)
+            elif not isinstance((yield moved), Receipt):
+                return
+        except _ChangedError:
+            return
+        if skipped:
+            yield Log(
+                "warning", "ticks_skipped", {"handler": handler.name, "count": skipped, "op_id": tick_id(ticks[0])}
+            )
+
+
+def _is_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> bool:
+    return (spec.when, spec.timezone) == (saved.when, saved.timezone)
+
+
+def _is_held_back(reader: Reader, handler: HandlerSpec, spec: ScheduleSpec) -> bool:
+    if reader.get([keys.pause_key("handler", handler.name)])[0]:
+        return True
+    if spec.overlap:
+        return False
+    if next(reading.unrecorded_jobs(reader, handler.name, handler.stream, 1), None):
+        return True
+    prefixes = [keys.status_prefix(status, handler.name) for status in ("pending", "running", "waiting")]
+    return any(reading.first_rows(reader, prefix, 1) for prefix in prefixes)
+
+
+def _unless_held_back(
+    request: Write | Decision, handler: HandlerSpec, spec: ScheduleSpec, reader: Reader, cache: dict[Any, Any]
+) -> Write:
+    """Check again in the commit. Separate reads can miss a job that is submitted, or whose status changes."""
+    if _is_held_back(reader, handler, spec):
+        raise _ChangedError
+    return request.decide(reader, cache) if isinstance(request, Decision) else request
+
+
+def _without_operation(reader: Reader, stream: str, ticks: list[int]) -> list[int]:
+    epoch = read_epoch(reader, stream).number
+    rows = reader.get([identity_key(stream, epoch, tick_id(tick)) for tick in ticks])
+    return [tick for tick, row in zip(ticks, rows, strict=True) if row is None]

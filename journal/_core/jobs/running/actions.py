@@ -1,0 +1,157 @@
+"""A handler's calls of `Job.deliver`, `Job.cancel` and `Job.retry`. A replay gets the recorded answer, and does not act.
+
+A call is identified by its target, by the name and the ID of a delivered value, and by the number of such calls before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from journal._codec.keys import encode_key
+from journal._core.jobs.changes import messages
+from journal._core.jobs.model.reading import JobName
+from journal._core.jobs.running.branches import Missing, Turn, call_id, first_position
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import Update
+from journal._core.requests import Steps
+from journal._records import CallKind, CallRecord, EventRecord
+from journal._store import Decision, Reader, Write, digest
+from journal.errors import JobNotFoundError, mark_misuse
+
+Decide = Callable[[Reader], tuple[Write, bool]]
+"""Returns the write for an action, and the answer. If that is false, the write is empty."""
+
+
+class _Refused(BaseException):
+    """Rejects the record of a true answer, because the action has no effect."""
+
+
+class Action:
+    """An action on a job, which is not recorded because its caller is not a handler."""
+
+    def run(self, act: Steps[bool]) -> Steps[bool]:
+        """Run `act`, which carries out the action, and return the answer."""
+        return act
+
+    def commit(self, decide: Decide) -> Steps[bool]:
+        """Carry out an action that takes a single commit, and return its answer."""
+
+        def act(reader: Reader, _: object) -> Write:
+            write, answer = decide(reader)
+            write.answer = answer
+            return write
+
+        receipt = yield Decision(act)
+        return bool(receipt.write.answer)
+
+
+class RecordedAction(Action):
+    """An action that a handler takes. `event` is the value that it delivers, if any, and has the type `value_type`."""
+
+    def __init__(
+        self,
+        execution: Execution,
+        turn: Turn,
+        kind: CallKind,
+        target: JobName,
+        event: EventRecord | None = None,
+        *,
+        value_type: type = object,
+    ) -> None:
+        self._execution = execution
+        self._turn = turn
+        self._target = target
+        self._event = event
+        self._value_type = value_type
+        path = [target.handler, target.op_id]
+        event_id, value_hash = "", b""
+        if event is not None:
+            path.append(event.name)
+            event_id, value_hash = event.id or "", digest(event.value or b"")
+        number = execution.count_use((kind, *path, event_id))
+        key = encode_key((*path, event_id, number))
+        self._call = execution.new_call(turn, kind, key, "/".join(path), value_hash=value_hash)
+
+    def run(self, act: Steps[bool]) -> Steps[bool]:
+        """Return the recorded answer if there is one. Otherwise run `act`, and record its answer."""
+        execution, call = self._execution, self._call
+        yield from self._reach()
+        known = execution.history.record_of(call)
+        if known is not None and known.pinned:
+            raise mark_misuse(JobNotFoundError(self._target.handler, self._target.op_id, known.error))
+        if known is not None and known.answer:
+            return bool(known.answer[0])
+        if execution.is_dry:
+            return True
+        execution.replay.give_way(self._turn)
+        try:
+            answer = yield from act
+        except JobNotFoundError as error:  # If the handler does not go on, its next attempt may find the job.
+            execution.pin(call, "failed", error.reason, 0)
+            raise
+        known = execution.history.record_of(call)
+        if known is None or not known.answer:
+            yield from execution.record(call, answer=(int(answer),))
+        return answer
+
+    def commit(self, decide: Decide) -> Steps[bool]:
+        """Commit an action together with its record, so that a crash cannot separate them."""
+
+        def act(reader: Reader) -> Write:
+            write, answer = decide(reader)
+            if not answer:
+                raise _Refused
+            return write
+
+        try:
+            yield from self._execution.record_all([Update(self._call, {"answer": (1,)})], extra=act)
+        except _Refused:
+            return False
+        return True
+
+    def before_enqueue(self) -> Steps[None]:
+        """Record that the job is about to enqueue a value. Each replay enqueues it, in case of a rollback."""
+        execution = self._execution
+        yield from self._reach()
+        if execution.is_dry or execution.history.record_of(self._call):
+            yield from execution.confirm_claim()
+        else:
+            yield from execution.record(self._call)
+
+    def _reach(self) -> Steps[None]:
+        """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
+        execution, turn, call = self._execution, self._turn, self._call
+        yield from self._check_value()
+        yield from execution.reach(turn, call)
+        if execution.history.record_of(call) is None and self._find_replaced():
+            yield from execution.replay.catch_up(turn)
+            if replaced := self._find_replaced():
+                missing = Missing(replaced, is_certain=turn.is_main and replaced.is_main)
+                raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
+        yield from execution.take_turn(turn, call)
+
+    def _check_value(self) -> Steps[None]:
+        """Park the job if it has delivered another value under this ID. A new field with a default is no change."""
+        execution, call = self._execution, self._call
+        known = execution.history.record_of(call)
+        if self._event is None or known is None or known.value_hash == call.value_hash:
+            return
+        if known.answer == (0,) or not self._is_checked(known):
+            return
+        has_value = yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)
+        is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
+        if not has_value and not is_gone:
+            raise execution.reject_changed_value(call)
+
+    def _is_checked(self, recorded: CallRecord) -> bool:
+        """Return whether a replay has to make a recorded delivery in the same way."""
+        execution = self._execution
+        is_accepted = first_position(execution.calls[call_id(recorded)]) <= execution.job.accepted
+        return execution.handler.on_diverged == "park" and not recorded.pinned and not is_accepted
+
+    def _find_replaced(self) -> CallRecord | None:
+        """Return a recorded delivery to the same job and name that the execution has not reached."""
+        for other in self._execution.replay.unreached.copy().values():
+            if other.kind == "deliver" and other.name == self._call.name and self._is_checked(other):
+                return other
+        return None

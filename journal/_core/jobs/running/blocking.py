@@ -1,0 +1,109 @@
+"""The one way in which a call waits: it blocks its branch, and the job is suspended once every branch is blocked."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+
+from journal._core.jobs.limits.permits import Delayed, Permit
+from journal._core.jobs.model import topics
+from journal._core.jobs.model.declarations import POLL_SECONDS, Policy
+from journal._core.jobs.running.branches import Missing, Turn, Wait
+from journal._core.jobs.running.execution import Execution
+from journal._core.requests import Block, Read, Steps, Suspended
+from journal._job_keys import JOBS, Topic
+from journal._store import Reader
+
+
+def block(execution: Execution, turn: Turn, wait: Wait) -> Steps[None]:
+    """Return when `wait` may be over, or raise `Suspended`. Call `Replay.unblock` once it is over."""
+    replay = execution.replay
+    replay.block(turn, wait)
+    turn.may_continue = False
+    head = -1
+    while not turn.may_continue:
+        execution.check()
+        if _should_suspend(execution, turn):
+            raise _suspend(execution)
+        if replay.is_poller(turn):
+            yield Block(turn, POLL_SECONDS)
+            head = yield from _poll(execution, head)
+        else:
+            yield Block(turn)
+
+
+def block_delayed(execution: Execution, turn: Turn, policy: Policy, permit: Permit, delayed: Delayed) -> Steps[None]:
+    """Act like `block` for a call that a limit or a pause has delayed."""
+    permit.was_delayed = True
+    if delayed.is_reserved and (delayed.retry_at or math.inf) <= execution.ctx.now():
+        return  # While the commit waited, calls with later times used the room. There is room again by now.
+    if delayed.count is None:
+        wait = Wait(reason="paused", name=policy.name, topics=(Topic.RESUMPTION + policy.name.encode(),))
+    else:
+        topic = Topic.LIMIT + delayed.count
+        name = delayed.limit_name() or policy.name
+        wait = Wait(reason="limit", name=name, topics=(topic,), needs=permit.counts(), limited_since=permit.since)
+    yield from block(execution, turn, wait)
+
+
+def _should_suspend(execution: Execution, turn: Turn) -> bool:
+    replay = execution.replay
+    if not turn.can_block or (execution.is_dry and not replay.unreached):
+        return True
+    if execution.has_returned and not execution.has_unfinished_work():  # The remaining waits are dropped.
+        return False
+    return replay.is_poller(turn) and replay.is_idle(turn)
+
+
+def _suspend(execution: Execution) -> Suspended:
+    """Suspend the job until the first of its waits ends."""
+    required = list(execution.replay.required.copy().values())
+    if execution.is_dry and required:  # A trial cannot see what follows the wait.
+        return execution.diverge("wait", Missing(required[0], is_certain=False))
+    waits = sorted(execution.replay.blocked.copy().values(), key=lambda wait: wait.due_at or math.inf)
+    if not waits:  # The caller was cancelled.
+        return Suspended()
+    shown = next((wait for wait in waits if wait.reason != "sleep"), waits[0])
+    limited = [wait for wait in waits if wait.reason == "limit"]
+    needs = {wait.needs for wait in limited}
+    return execution.wait(
+        shown.reason,
+        wait=shown.name,
+        due_at=waits[0].due_at,
+        topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
+        gather=shown.gather if len(waits) == 1 else None,
+        needs=needs.pop() if len(needs) == 1 else (),
+        limited_since=min((wait.limited_since for wait in limited), default=0),
+    )
+
+
+def _poll(execution: Execution, last_head: int) -> Steps[int]:
+    """Wake the blocked calls whose waits may be over, and return the head of the log."""
+    waits = execution.replay.blocked.copy()
+    head, ready = last_head, set()
+    if not execution.is_dry:
+        wanted = [topic for wait in waits.values() for topic in wait.topics]
+        head, ready = yield Read(partial(_read_changes, execution, wanted, last_head), basis=set())
+    now, retried = execution.ctx.now(), set()
+    for turn, wait in waits.items():
+        if wait.reason in ("limit", "paused"):  # The first in line tries again, and the next follows if that works.
+            is_over = wait.topics not in retried
+            retried.add(wait.topics)
+        else:
+            is_over = not ready.isdisjoint(wait.topics) or (wait.due_at is not None and wait.due_at <= now)
+        if is_over:
+            turn.may_continue = True
+            turn.wake()
+    return head
+
+
+def _read_changes(execution: Execution, wanted: list[bytes], last_head: int, reader: Reader) -> tuple[int, set[bytes]]:
+    """Return the head of the log, and the topics that have changed. Each call then reads its own topic again."""
+    head = reader.head()
+    if head == last_head:
+        return head, set()
+    execution.check_claim(reader.get([JOBS + execution.key])[0])
+    used = execution.history.inbox.used()
+    events = [topic for topic in wanted if topic.startswith(Topic.EVENT)]
+    changed = {topic for topic in events if topics.has_changed(reader, execution.key, [topic], used)}
+    return head, changed | topics.finished_jobs(reader, wanted).keys()

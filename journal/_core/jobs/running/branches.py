@@ -1,0 +1,326 @@
+"""Keeps an execution on the path that earlier executions of its job have recorded.
+
+A *branch* is a task of the handler, or a thread with its context. Two rules apply to the calls of all branches:
+
+- **One path.** A new effect starts only after the execution has *reached*, that is called again, every effect that may
+  have happened. So does the job's completion. If another branch may still reach the missing effect, the new one waits.
+- **One order.** Recorded calls that are in progress together return one at a time, in the order of their outcomes in
+  the log, so that a race keeps its winner. A call never waits for a recorded call that has not been reached, because
+  that call may depend on it.
+"""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+import math
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from journal._core.jobs.model.declarations import AppContext
+from journal._core.requests import Block, LetTasksRun, Sleeper, Steps
+from journal._records import CallKind, CallRecord, WaitReason
+from journal._store import Row
+
+CallId = tuple[CallKind, bytes]
+"""The kind and the key of a call."""
+Rank = tuple[float, ...]
+"""Orders the calls that are waiting to return."""
+
+UNRECORDED: Final[Rank] = (math.inf, math.inf)
+"""The rank of a call that has no outcome yet. It starts after the recorded calls in progress have returned."""
+QUIET_SECONDS: Final = 1.0
+"""How long a branch may take between two calls before the execution counts as idle."""
+TIMER_SECONDS: Final = 5.0
+"""How long branches that are in `asyncio.sleep` can keep a job from being suspended or completed."""
+_CHECK_SECONDS: Final = 0.1
+"""How often a call that waits for other branches checks whether to give up."""
+
+
+class Wait(msgspec.Struct, frozen=True, kw_only=True):
+    """What a blocked call waits for: any of `topics`, or the time `due_at`. `JobRecord` describes the fields."""
+
+    reason: WaitReason
+    name: str | None = None
+    due_at: int | None = None
+    topics: tuple[bytes, ...] = ()
+    gather: bytes | None = None
+    needs: tuple[bytes, ...] = ()
+    limited_since: int = 0
+
+
+class Turn(Sleeper, kw_only=True):
+    """One call in progress, from the moment when the handler makes it until it returns there.
+
+    Attributes:
+        is_main: Whether the handler's own thread or task made the call.
+        can_block: False for a plain call on an event loop, which would stop the other branches while it waits.
+        started_at: In monotonic seconds.
+        call: The record that a cancellation of the call would be stored in.
+        may_continue: Whether the thing that a blocked call waits for may have changed.
+    """
+
+    is_main: bool
+    is_async: bool
+    can_block: bool
+    started_at: float
+    call: CallRecord | None = None
+    may_continue: bool = False
+
+
+class Missing(msgspec.Struct, frozen=True):
+    """An effect that an execution has failed to reach. `is_certain` is false if a slow branch may be the cause."""
+
+    call: CallRecord
+    is_certain: bool
+
+
+def call_id(call: CallRecord) -> CallId:
+    """Return the identity of a call within its job."""
+    return call.kind, call.key
+
+
+def first_position(row: Row[CallRecord]) -> int:
+    """Return the position of a call's first record."""
+    return row.record.first or row.position
+
+
+class Replay:
+    """The recorded calls that an execution has yet to reach, and its calls in progress. Threads may share it.
+
+    `check` raises `Suspended` if the execution is ending. Each dictionary is in the order in which its calls started.
+
+    Attributes:
+        unreached: The recorded calls that the execution has not made again.
+        required: Those of them that are effects which may have happened, or that are in `patched_waits`.
+        patched_waits: The waits that newer code may have started, each with the patch that suggests so: one that the
+            execution has not reached, or that has chosen the old code. The execution must not go around these waits.
+        skippable: Those of them that are effects which certainly did not happen, or patches.
+        outcomes: For each call that had an outcome when the execution began, the position of that outcome.
+        blocked: The calls in progress that are waits, or are delayed by a limit.
+        progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
+        may_call: Returns whether a branch may make another call although none of the calls in progress returns.
+        is_sleeping: Returns whether a branch is in an `asyncio.sleep` of at most `TIMER_SECONDS`.
+    """
+
+    def __init__(self, app: AppContext, check: Callable[[], None]) -> None:
+        self.started_at = app.ctx.monotonic()
+        self.progress_at = self.started_at
+        self.unreached: dict[CallId, CallRecord] = {}
+        self.required: dict[CallId, CallRecord] = {}
+        self.patched_waits: dict[CallId, CallId] = {}
+        self.skippable: dict[CallId, Row[CallRecord]] = {}
+        self.outcomes: dict[CallId, int] = {}
+        self.turns: set[Turn] = set()
+        self.blocked: dict[Turn, Wait] = {}
+        self.may_call: Callable[[], bool] = lambda: True
+        self.is_sleeping: Callable[[], bool] = lambda: False
+        self._timers_end_at: float | None = None
+        self._now = app.ctx.monotonic
+        self._lock = app.new_lock()
+        self._check = check
+        self._line: list[tuple[Rank, int, Turn]] = []
+        self._arrivals = itertools.count()
+        self._returning: Turn | None = None
+        self._held_back: set[Turn] = set()
+
+    def start(self, turn: Turn) -> None:
+        """Note that the handler has made a call."""
+        self.turns.add(turn)
+
+    def end(self, turn: Turn) -> None:
+        """Note that a call has returned to the handler, or has raised there."""
+        with self._lock:
+            self.turns.discard(turn)
+            self.blocked.pop(turn, None)
+            self.progress_at = self._now()
+            self.give_way(turn)
+            self._wake_poller()
+
+    def reach(self, call: CallId) -> CallRecord | None:
+        """Note which call the handler has made. Return its record if it was recorded and this is its first use."""
+        with self._lock:
+            record = self.unreached.pop(call, None)
+            if record is None:
+                return None
+            self.progress_at = self._now()
+            self.skippable.pop(call, None)
+            self._stop_requiring(call)
+            if record.kind == "patch":
+                for wait in [wait for wait, patch in self.patched_waits.items() if patch == call]:
+                    del self.patched_waits[wait]
+                    self._stop_requiring(wait)
+            return record
+
+    def require_wait(self, wait: CallRecord, patch: CallId) -> None:
+        """Add a recorded wait to `patched_waits`, unless it was reached or the handler has cancelled it."""
+        with self._lock:
+            if call_id(wait) in self.unreached and not wait.cancelled_after:
+                self.patched_waits[call_id(wait)] = patch
+                self.required[call_id(wait)] = wait
+
+    def _stop_requiring(self, call: CallId) -> None:
+        if self.required.pop(call, None) and not self.required:
+            for turn in self._held_back:
+                turn.wake()
+
+    def bypassed_wait(self) -> CallRecord | None:
+        """Return one of the `patched_waits` that the handler's own thread or task made, and has not made again."""
+        with self._lock:
+            waits = [self.required[wait] for wait in self.patched_waits if wait in self.required]
+        return next((wait for wait in waits if wait.is_main), None)
+
+    def wake_all(self) -> None:
+        """Make every call in progress check whether the execution is ending."""
+        for turn in self.turns.copy():
+            turn.wake()
+
+    def rank_of(self, call: CallId) -> Rank:
+        """Return the rank of a call for `take_turn`."""
+        position = self.outcomes.get(call)
+        return UNRECORDED if position is None else (position,)
+
+    def take_turn(self, turn: Turn, rank: Rank) -> Steps[None]:
+        """Wait for the calls in progress that have a lower rank.
+
+        Unless the rank is `UNRECORDED`, all other calls then wait until this one has returned or calls `give_way`.
+        """
+        if not turn.can_block or (turn.is_main and len(self.turns) == 1):
+            return
+        with self._lock:
+            if rank is UNRECORDED and not (self._line or self._returning or self.unreached):
+                return
+            bisect.insort(self._line, (rank, next(self._arrivals), turn))
+        try:
+            while not (yield from self._leave_line(turn)):
+                self._check()
+                yield Block(turn)
+        except BaseException:  # A call that was cancelled during a commit gets in line after `end`.
+            self.give_way(turn)
+            raise
+
+    def _leave_line(self, turn: Turn) -> Steps[bool]:
+        if turn.is_async and self._is_next(turn):
+            yield LetTasksRun()  # They may react to the last outcome, by cancelling this call or making an earlier one.
+        with self._lock:
+            if not self._is_next(turn):
+                return False
+            rank = self._line.pop(0)[0]
+            if rank is not UNRECORDED and turn in self.turns:
+                self._returning = turn
+            self._wake_next()
+            return True
+
+    def _is_next(self, turn: Turn) -> bool:
+        with self._lock:
+            return self._returning is None and bool(self._line) and self._line[0][2] is turn
+
+    def give_way(self, turn: Turn) -> None:
+        """Let the next call go on, because this one has returned or is not about to."""
+        with self._lock:
+            if self._returning is turn:
+                self._returning = None
+            elif self._line:
+                self._line = [entry for entry in self._line if entry[2] is not turn]
+            self._wake_next()
+
+    def _wake_next(self) -> None:
+        if self._line and self._returning is None:
+            self._line[0][2].wake()
+
+    def find_missing(self, turn: Turn, patience: float) -> Steps[Missing | None]:
+        """Wait until every required effect is reached. If that does not happen, return one that is missing.
+
+        The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
+        to reach the missing effect. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
+        """
+        while (call := self._first(self.required)) is not None:
+            self._check()
+            if not turn.can_block or (turn.is_main and call.is_main):
+                return Missing(call, is_certain=True)
+            if not call.is_main and self._has_stalled(turn, QUIET_SECONDS + call.age / 1e9) and self._is_stuck(turn):
+                return Missing(call, is_certain=True)
+            if self._has_stalled(turn, patience + call.age / 1e9):
+                return Missing(call, is_certain=False)
+            yield from self._hold_back(turn)
+        return None
+
+    def catch_up(self, turn: Turn) -> Steps[None]:
+        """Wait for the branches that may still reach a recorded call."""
+        while turn.can_block and (call := self._first(self.unreached)) is not None:
+            self._check()
+            if (turn.is_main and call.is_main) or self._has_stalled(turn, QUIET_SECONDS + call.age / 1e9):
+                return
+            yield from self._hold_back(turn)
+
+    def _hold_back(self, turn: Turn) -> Steps[None]:
+        with self._lock:
+            self._held_back.add(turn)
+        try:
+            yield Block(turn, _CHECK_SECONDS)
+        finally:
+            with self._lock:
+                self._held_back.discard(turn)
+
+    def _is_stuck(self, turn: Turn) -> bool:
+        """Return whether every branch is held back like `turn`, or is waiting for one that is."""
+        with self._lock:
+            is_all_held_back = len(self.turns) == len(self._held_back) + (turn in self.turns)
+        return is_all_held_back and not self.may_call()
+
+    def _has_stalled(self, turn: Turn, seconds: float) -> bool:
+        return self._now() >= max(turn.started_at, self.progress_at) + seconds
+
+    def _first(self, calls: dict[CallId, CallRecord]) -> CallRecord | None:
+        with self._lock:
+            return next(iter(calls.values()), None)
+
+    def block(self, turn: Turn, wait: Wait) -> None:
+        """Note that a call has to wait."""
+        with self._lock:
+            if turn not in self.turns:  # Its caller was cancelled.
+                return
+            if turn not in self.blocked:
+                self.progress_at = self._now()
+            self.blocked[turn] = wait
+            self.give_way(turn)
+
+    def unblock(self, turn: Turn) -> None:
+        """Note that a call no longer waits."""
+        with self._lock:
+            if self.blocked.pop(turn, None):
+                self._timers_end_at = None
+                self._wake_poller()
+
+    def is_poller(self, turn: Turn) -> bool:
+        """Return whether a blocked call is the one that looks for changes on behalf of all."""
+        with self._lock:
+            return next(iter(self.blocked), None) is turn
+
+    def _wake_poller(self) -> None:
+        if self.blocked:
+            next(iter(self.blocked)).wake()
+
+    def is_busy(self) -> bool:
+        """Return whether a call is in progress that is not blocked."""
+        return len(self.turns) > len(self.blocked)
+
+    def waits_for_timer(self) -> bool:
+        """Return whether the execution should go on because a branch is sleeping, and may then make a call."""
+        if not self.is_sleeping():
+            return False
+        now = self._now()
+        self._timers_end_at = self._timers_end_at or now + TIMER_SECONDS
+        return now < self._timers_end_at + QUIET_SECONDS
+
+    def is_idle(self, turn: Turn) -> bool:
+        """Return whether the job should be suspended now, given that `turn` is blocked."""
+        if self.is_busy() or self.waits_for_timer():
+            return False
+        with self._lock:
+            ages = [call.age / 1e9 for call in self.unreached.values() if not call.is_main]
+        if turn.is_main and len(self.turns) == 1 and not ages:
+            return True
+        return self._now() >= self.progress_at + QUIET_SECONDS + min(ages, default=0)

@@ -1,0 +1,328 @@
+"""Calls of an `App`'s effects in a job. The effect protocol decides whether an effect runs; this adds retries and replay."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from journal import errors
+from journal._codec.keys import decode_key
+from journal._core.effects import ledger
+from journal._core.effects.protocol import EffectCall, running_owner
+from journal._core.jobs.changes import late_outcomes
+from journal._core.jobs.limits.permits import Delayed, Permit
+from journal._core.jobs.model.declarations import Policy
+from journal._core.jobs.running.blocking import block_delayed
+from journal._core.jobs.running.branches import Turn, call_id, first_position
+from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
+from journal._core.jobs.running.recording import Update
+from journal._core.jobs.running.retries import AppCall, Budget
+from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
+from journal._records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
+from journal._store import Conflict, Receipt, Row, Write
+
+_LOOKUP_OVERDUE_SECONDS: Final = 30
+"""A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
+
+State = Row[EffectEntry]
+
+
+class _Exhausted(Suspended):
+    """Raised instead of starting an attempt that the effect's `retry` does not allow."""
+
+
+class JobCall(AppCall):
+    """A call inside a job. The handler sees only final outcomes; anything else suspends the job."""
+
+    def __init__(
+        self,
+        call: EffectCall,
+        policy: Policy,
+        arguments: bytes,
+        values: dict[str, Any],
+        execution: Execution,
+        turn: Turn,
+    ) -> None:
+        permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
+        super().__init__(execution.app, call, policy, permit)
+        self._execution = execution
+        self._turn = turn
+        self._record = execution.new_call(
+            turn,
+            "effect",
+            call.encoded_key,
+            policy.name,
+            is_keyed=policy.is_keyed,
+            is_job_scoped=policy.is_job_scoped,
+            arguments=arguments,
+            has_excluded=policy.has_excluded,
+        )
+        self._budget = Budget(execution, self._record, policy.retry)
+        self._has_run = False
+        self._restore: RestoredRow | None = None
+
+    def run(self) -> Steps[Any]:
+        """Return the effect's result."""
+        is_first = self._execution.use(self._record)
+        yield from self._keep_to_path()
+        return (yield from self._execution.pinning_pruned(self._record, self._result(is_first)))
+
+    def _result(self, is_first: bool) -> Steps[Any]:
+        execution, call = self._execution, self.call
+        known = execution.history.record_of(self._record)
+        state = yield from self._read_state(known, is_first)
+        if not is_first and state and (reason := call.mismatch(state.record)):
+            raise errors.EffectConflictError(call.key, reason, ledger.record_of(state))
+        if known and known.pinned == "failed":
+            raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
+        if known and known.pinned:
+            return self.uncertain(state)
+        # A replay ignores the arguments.
+        if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
+            state = yield from self.permit.releasing(self._reach_outcome(state))
+        return self._present(state)
+
+    def _keep_to_path(self) -> Steps[None]:
+        execution, record = self._execution, self._record
+        known = execution.history.record_of(record)
+        yield from execution.reach(self._turn, record)
+        if known is None and not self.policy.key_uses_excluded:
+            self._check_key_is_stable()
+        if known is None or known.is_skipped:
+            yield from execution.check_path(self._turn, f"start effect {self.call.key!r}", record)
+        yield from execution.take_turn(self._turn, record)
+
+    def _check_key_is_stable(self) -> None:
+        """Park the job if it may already have performed this call under another key."""
+        execution = self._execution
+        for earlier in execution.history.effects_like(self._record):
+            if call_id(earlier) in execution.replay.unreached and execution.history.may_have_happened(earlier):
+                reason = (
+                    f"the same call now has the key {self.call.key!r}, which would repeat it; "
+                    "make key= return the original key, using only its arguments"
+                )
+                raise execution.fail(errors.EffectConflictError(decode_key(earlier.key), reason))
+
+    def _read_state(self, known: CallRecord | None, is_first: bool) -> Steps[State | None]:
+        loaded = self._execution.history.results.get(call_id(self._record))
+        if loaded is not None and loaded.record.phase is ACCEPTED:
+            return loaded
+        if known is None and is_first and not self.policy.is_shared:
+            return None
+        state: State | None = yield self.call.read_state()
+        return state
+
+    def _present(self, state: State) -> Any:
+        """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
+        execution, call, entry = self._execution, self.call, state.record
+        row = execution.calls.get(call_id(self._record))
+        position = max(state.position, first_position(row) if row else 0)
+        execution.settled.add(call.encoded_key)
+        if entry.phase is FAILED:
+            execution.pin(self._record, "failed", entry.error, position)
+            raise errors.EffectFailedError(call.key, entry.error or "", is_final=True)
+        if entry.phase is UNCERTAIN:
+            if self.policy.on_uncertain == "park":
+                error = errors.EffectUncertainError(call.key, ledger.record_of(state))
+                raise execution.fail(error)
+            execution.pin(self._record, "uncertain", None, position)
+            return self.uncertain(state)
+        try:
+            return self.value(state)
+        except TypeError as error:  # The effect happened, so the handler must not treat this as its failure.
+            raise execution.park("code-changed", error, effect=call.encoded_key) from None
+
+    def _reach_outcome(self, state: State | None) -> Steps[State]:
+        """Run or reconcile the effect, and return the state to present. Otherwise raise `Suspended`."""
+        execution, key = self._execution, self.call.encoded_key
+        if state and (reason := self.call.mismatch(state.record)):
+            raise errors.EffectConflictError(self.call.key, reason, ledger.record_of(state))
+        execution.stop_if_dry()
+        execution.replay.give_way(self._turn)
+        # Equal calls in one execution share the effect, whichever of them has started it.
+        is_in_flight = state is not None and (yield from running_owner(self.call.ctx, state)) is not None
+        if is_in_flight and execution.uses[call_id(self._record)] == 1:
+            raise execution.wait("in-flight", effect=key)
+        self.permit.counts()
+        state = yield from self._account_for_lost_history(state)
+
+        while True:
+            if outcome := (yield from self._attempt(state)):
+                known = execution.history.record_of(self._record)
+                is_recorded = known is not None and not known.is_skipped
+                if is_recorded or (yield from execution.link(self._record, outcome, is_skipped=False)):
+                    return outcome
+            state = yield self.call.read_state()
+
+    def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:
+        """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""
+        ctx, job = self.call.ctx, self._execution.job
+        if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
+            yield from late_outcomes.apply_for_key(ctx, self.call.encoded_key)
+            state = yield self.call.read_state()
+        if mark := (yield from self.find_restore(job.root or job.operation)):
+            known = self._execution.history.record_of(self._record)
+            is_checked = known is not None and known.checked_restore == mark.at
+            if not is_checked and (state is None or state.position <= mark.head):
+                self._restore = mark
+                self.probes = state is None or not ledger.is_open(state)
+        return state
+
+    def _attempt(self, state: State | None) -> Steps[State | None]:
+        """Let the effect protocol act once. Return the state to present, or `None` to go on at once."""
+        execution, key = self._execution, self.call.encoded_key
+        self._has_run, started_at = False, execution.ctx.now()
+        try:
+            return (yield from self.settle(state))
+        except Delayed as delayed:
+            yield from self.permit.release()
+            yield from block_delayed(execution, self._turn, self.policy, self.permit, delayed)
+        except _Exhausted:
+            yield from self._report_failure()
+            return self._after_last_attempt((yield self.call.read_state()), None)
+        except errors.EffectInFlightError:
+            raise execution.wait("in-flight", effect=key) from None
+        except (CallbackError, errors.EffectFailedError) as error:
+            return (yield from self._after_failure(error))
+        except errors.EffectUnresolvedError as error:
+            yield from self._after_unresolved(error, started_at)
+        return None
+
+    def _report_failure(self, **fields: Any) -> Steps[None]:
+        """Store and log the exception of the last attempt or lookup, if it raised one, and store `fields`."""
+        failure, self.failure = self.failure, None
+        yield from self.permit.release()
+        if failure is not None:
+            fields |= yield from self._execution.report(self._record, failure.error, is_lookup=failure.is_lookup)
+        if fields:
+            yield from self._execution.record(self._record, **fields)
+
+    def _after_failure(self, error: CallbackError | errors.EffectFailedError) -> Steps[State | None]:
+        execution = self._execution
+        cause = error.error if isinstance(error, CallbackError) else error
+        if isinstance(cause, errors.RetryAfter):
+            yield from self.permit.hold(cause)
+            yield from self._report_failure(**self._budget.after_retry_after(runs=-1 if self._has_run else 0))
+            if self._budget.allows_run():
+                return None
+        else:
+            yield from self._report_failure(**self._budget.after_failure() if self.failure else {})
+        state: Row[EffectEntry] | None = yield self.call.read_state()
+        if state and ledger.is_final(state.record):
+            return state
+        if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
+            raise execution.park("uncertain", error)
+        if errors.is_misuse(cause):
+            raise execution.park("failed", cause)
+        if self._budget.allows_run():
+            runs = self._budget.runs()
+            raise execution.retry_call(self._record, self.policy.retry, runs, cause, effect=self.call.encoded_key)
+        return self._after_last_attempt(state, cause)
+
+    def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:
+        """Handle an effect without attempts left. Return the failure to present, or `None` to look the effect up."""
+        raises = self.policy.on_exhausted == "raise"
+        if state is not None and ledger.is_open(state):
+            if self.may_repeat and (raises or self.call.intent.reconcile is not None):
+                self.may_repeat = False
+                return None
+        elif state is not None and (raises or ledger.is_final(state.record)):
+            return state
+        if cause is None:
+            last = f"; the last raised {state.record.error}" if state and state.record.error else ""
+            cause = RuntimeError(f"effect {self.call.key!r} did not succeed in {self._budget.runs()} attempts{last}")
+        raise self._execution.park("retries-exhausted", cause, effect=self.call.encoded_key)
+
+    def _after_unresolved(self, error: errors.EffectUnresolvedError, started_at: int) -> Steps[None]:
+        """Make the job wait or park, depending on `error.reason`. Return only to go on at once."""
+        execution, key = self._execution, self.call.encoded_key
+        has_lookup = self.call.intent.reconcile is not None
+        if error.reason == "outcome-unrecorded" or (isinstance(error.__cause__, STORAGE_ERRORS) and not self.failure):
+            raise execution.postpone(error)
+        match error.reason:
+            case "restored":
+                yield from self._after_probe()
+            case "too-early":
+                raise execution.wait("grace", due_at=error.retry_at, effect=key)
+            case "run-failed":
+                yield from self._report_failure(**self._budget.after_failure())
+                if has_lookup:
+                    raise execution.back_off(
+                        self.policy.retry, self._budget.runs(), error.__cause__ or error, effect=key
+                    )
+            case "proof-rejected":
+                if has_lookup and self._has_run:
+                    return
+                state = yield self.call.read_state()
+                if has_lookup and state and started_at < (due_at := state.record.at + state.record.grace):
+                    raise execution.wait("grace", error, due_at=due_at, effect=key)
+                raise execution.park("uncertain", error, effect=key)
+            case _:
+                yield from self._after_failed_lookup(error)
+
+    def _after_probe(self) -> Steps[None]:
+        """Handle an effect that has no record after a restore, and that the provider does not know either."""
+        mark = self._restore
+        if mark is None or not mark.confirmed_at:
+            raise self._execution.wait("restored")
+        # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
+        yield from self._execution.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
+        self.probes, self._restore = False, None
+
+    def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
+        execution, key = self._execution, self.call.encoded_key
+        cause = error.__cause__
+        if isinstance(cause, errors.RetryAfter):
+            yield from self.permit.hold(cause)
+            yield from self._report_failure(**self._budget.after_retry_after(is_lookup=True))
+            if self._budget.allows_lookup():
+                return
+        else:
+            yield from self._report_failure(**self._budget.after_failure(failed_lookups=1))
+        is_last_lookup = not self.may_repeat and self.policy.on_exhausted == "park"
+        if self._budget.allows_lookup() and not is_last_lookup:
+            raise execution.back_off(self.policy.retry, self._budget.failed_lookups(), error, effect=key)
+        if self.policy.on_exhausted == "park" or self.probes:
+            raise execution.park("retries-exhausted", error, effect=key)
+        self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
+
+    # The methods of `Supervisor`
+
+    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Count the run and store the arguments with the intent, if the job may run the effect now."""
+        execution = self._execution
+        execution.check()
+        known = execution.history.record_of(self._record)
+        fields = {"arguments": self._record.arguments, "is_skipped": False, **self._budget.counted(runs=1)}
+        if known and known.arguments and self.call.request is None:  # They mean the same as the new ones.
+            del fields["arguments"]
+        try:
+            if not self._budget.allows_run():
+                raise _Exhausted
+            result = yield from execution.commit_intent(Update(self._record, fields), write, self.permit)
+        except (Delayed, _Exhausted):
+            yield from self.keep_finding(write)
+            raise
+        self._has_run = isinstance(result, Receipt)
+        self._note_started()
+        return result
+
+    def look_up(self, request: Reconcile) -> Steps[Any]:
+        """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
+        self._execution.check()
+        yield from self.take_permit()
+        self._note_started()
+        with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
+            return (yield from self.ask(request))
+
+    def check_negative_answer(self, asked_at: int) -> Steps[None]:
+        """Also end the call if the effect has no attempts left, and its job is to be parked."""
+        if not self.may_repeat and self.policy.on_exhausted == "park":
+            raise _Exhausted  # The effect stays as it is, so that `Job.retry` can repeat it.
+        yield from super().check_negative_answer(asked_at)
+
+    def _note_started(self) -> None:
+        self._execution.replay.unblock(self._turn)
+        if self.policy.limits or self.permit.was_delayed:
+            self._execution.limited_since = 0

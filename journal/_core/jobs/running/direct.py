@@ -1,0 +1,259 @@
+"""Calls of an `App`'s effects and steps outside a job: by the application, or by a worker from stored arguments."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from journal import errors
+from journal._codec.keys import encode_key
+from journal._core.effects.ledger import is_open, read_effect
+from journal._core.effects.protocol import EffectCall
+from journal._core.effects.steps import StepCall
+from journal._core.jobs.changes import resuming
+from journal._core.jobs.limits import permits
+from journal._core.jobs.limits.permits import Delayed, Permit
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Policy
+from journal._core.jobs.model.states import supersede
+from journal._core.jobs.running.recording import Recorder, Update
+from journal._core.jobs.running.retries import AppCall, Failure, is_permanent
+from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
+from journal._core.validation import nanoseconds
+from journal._job_keys import callee_key
+from journal._records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
+from journal._store import Conflict, Receipt, Row, Write
+
+T = TypeVar("T")
+
+_DELAYED_LOOKUP_NS: Final = 1_000_000_000
+"""How soon a worker tries again if a stored call was paused, or had to wait for a slot."""
+
+
+def link_nested(ctx: Context, policy: Policy, encoded_key: bytes, outer: tuple[str, errors.Key] | None) -> Steps[None]:
+    """Record that the effect or step with the kind and key in `outer` makes a call, so that erasure finds the call.
+
+    The link precedes whatever the call stores. A call that only reuses a result gets one too.
+    """
+    if outer is not None:
+        outer_callee = callee_key(outer[0], encode_key(outer[1]))
+        link = CallRecord(b"", policy.kind, encoded_key, policy.name, is_keyed=True, outer=outer_callee)
+        yield supersede(Row(b"", 0, link), ctx.now())  # This conflicts if the link exists.
+
+
+def _when_permitted(app: AppContext, policy: Policy, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`."""
+    pause = Pause(interval_seconds=POLL_SECONDS)
+    while True:
+        try:
+            return (yield from permit.releasing(attempt()))
+        except Delayed as delayed:
+            permit.was_delayed = True
+            name, retry_at = delayed.limit_name() or policy.name, delayed.retry_at
+        if policy.limits and retry_at is None:  # There may be no worker to notice a dead holder.
+            yield from permits.free_slots_of_dead_owners(app)
+        try:
+            yield pause
+        except DeadlineError:
+            raise errors.LimitExceededError(name, retry_at) from None
+
+
+def _store_failure(recorder: Recorder, call: CallRecord, permit: Permit, failure: Failure) -> Steps[None]:
+    """Report a failed attempt. A storage error is ignored, because the caller should see the original exception."""
+    fields: dict[str, Any] = yield from recorder.report(call, failure.error, is_lookup=failure.is_lookup)
+    with contextlib.suppress(errors.JournalError):
+        if isinstance(failure.error, errors.RetryAfter):
+            yield from permit.hold(failure.error)
+        yield from recorder.record(call, **fields)
+
+
+class DirectCall(AppCall):
+    """A call of an effect outside a job. It makes one attempt. A worker later reconciles an unknown outcome."""
+
+    wait_seconds = None
+
+    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, arguments: bytes, values: Any) -> None:
+        super().__init__(app, call, policy, Permit(app, policy, lambda: values))
+        self._recorder = Recorder(app, call.ctx)
+        self._record = CallRecord(
+            job=b"",
+            kind="effect",
+            key=call.encoded_key,
+            name=policy.name,
+            is_keyed=policy.is_keyed,
+            arguments=arguments,
+            has_excluded=policy.has_excluded,
+        )
+        self._restore: RestoredRow | None = None
+
+    def run(self, root: int = 0) -> Steps[Any]:
+        """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
+        self.permit.counts()
+        if root:
+            self._restore = yield from self.find_restore(root)
+        try:
+            state = yield from _when_permitted(self._recorder.app, self.policy, self.permit, self._attempt)
+        except Exception:
+            if self.failure is not None:
+                yield from _store_failure(self._recorder, self._record, self.permit, self.failure)
+            raise
+        if state.record.phase is UNCERTAIN:
+            return self.uncertain(state)
+        try:
+            return self.value(state)
+        except TypeError:
+            if state.record.via is VIA_RESOLVE:  # This record allows the operator to correct the result.
+                with contextlib.suppress(errors.JournalError):
+                    yield from self._recorder.record(self._record, outcome=state.position, due_at=None)
+            raise
+
+    def _attempt(self) -> Steps[Row[EffectEntry]]:
+        state = yield self.call.read_state()
+        mark = self._restore
+        if mark is not None and (state is None or (state.position <= mark.head and not is_open(state))):
+            if found := (yield from self._probe(state, mark)):
+                return found
+            self.probes, self._restore = False, None
+        return (yield from self.settle(state))
+
+    def _probe(self, state: Row[EffectEntry] | None, mark: RestoredRow) -> Steps[Row[EffectEntry] | None]:
+        """Look for an attempt that a restore has lost. Return its outcome, or `None` if the effect may run."""
+        self.probes = True
+        try:
+            return (yield from self.settle(state))
+        except errors.EffectUnresolvedError as error:
+            if error.reason != "restored" or not mark.confirmed_at:
+                raise
+        return None
+
+    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Store the arguments with the intent."""
+        fields = {"arguments": self._record.arguments, "due_at": 0, "failed_lookups": 0, "error": None}
+        try:
+            return (yield from self._recorder.commit_intent(Update(self._record, fields), write, self.permit))
+        except Delayed:
+            yield from self.keep_finding(write)
+            raise
+
+    def commit_success(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit the outcome, and cancel the workers' later check of this call.
+
+        The new `CallRecord` omits the arguments, which might not fit into the disk space reserved for outcomes.
+        """
+        return self._recorder.record(self._record, write, arguments=None, due_at=None)
+
+
+class DirectStep:
+    """A call of a step outside a job, and its `StepSupervisor`. It makes one attempt."""
+
+    def __init__(self, app: AppContext, call: StepCall, policy: Policy, values: Any) -> None:
+        self._call = call
+        self._policy = policy
+        self._permit = Permit(app, policy, lambda: values)
+        self._recorder = Recorder(app, call.ctx)
+        self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=policy.name, is_keyed=True)
+
+    def run(self) -> Steps[Any]:
+        """Return the step's result."""
+        result = yield from self._call.read()
+        if result is None:
+            self._permit.counts()
+            attempt = partial(self._call.settle, self)
+            try:
+                result = yield from _when_permitted(self._recorder.app, self._policy, self._permit, attempt)
+            except CallbackError as wrapper:
+                error: Any = wrapper.error
+                yield from _store_failure(self._recorder, self._record, self._permit, Failure(error))
+                if is_permanent(self._policy, error):
+                    text = errors.error_text(error, self._call.ctx.redact)
+                    raise errors.EffectFailedError(self._call.key, text, is_final=True) from error
+                raise
+        self._call.check_request(result)
+        return self._call.value(result)
+
+    def before_run(self) -> Steps[None]:
+        """Take the step's limits."""
+        return self._permit.take()
+
+    def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit the result together with the call."""
+        return self._recorder.record(self._record, write, error=None)
+
+    def may_cancel(self) -> bool:
+        """Return false: like `Journal.step`, the call finishes even if its caller is cancelled."""
+        return False
+
+
+class StoredCall(AppCall):
+    """A worker's check of an effect that was called directly, or by a job that has finished."""
+
+    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, row: Row[CallRecord], values: Any) -> None:
+        super().__init__(app, call, policy, Permit(app, policy, values))
+        self._row = row
+        self._recorder = Recorder(app, call.ctx)
+        self._resend_after: int | None = None
+
+    def commit_intent(self, write: Write) -> Steps[Any]:
+        """Allow only the one attempt that an operator requested, and only while that request is the last event."""
+        if getattr(write.records[-1], "previous", 0) == self._resend_after:
+            yield from self.permit.release()
+            return (
+                yield from self._recorder.record_all(
+                    [], write, self.permit.taker(write.records[-1].at, checks_pause=True)
+                )
+            )
+        yield from self.keep_finding(write)
+        raise Suspended
+
+    def run(self) -> Steps[None]:
+        """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
+        ctx, call = self.call.ctx, self._row.record
+        fields: dict[str, Any] = {"due_at": None, "traceback": None}
+        state = yield Read(partial(read_effect, encoded_key=call.key))
+        if resuming.is_resend_due(call, state):
+            self._resend_after = state.position
+        if self._resend_after or is_open(state):
+            fields |= yield from self._check(state)
+        if self.failure is not None:
+            fields |= yield from self._recorder.report(call, self.failure.error, is_lookup=self.failure.is_lookup)
+        yield supersede(self._row, ctx.now(), **fields)
+
+    def _check(self, state: Row[EffectEntry]) -> Steps[dict[str, Any]]:
+        started_at = self.call.ctx.now()
+        self.call.guarantee = state.record.guarantee
+        try:
+            yield from self.permit.releasing(self.settle(state))
+        except Delayed as delayed:
+            return {"due_at": delayed.retry_at or started_at + _DELAYED_LOOKUP_NS}
+        except Suspended:  # It may run again. If that is because it is idempotent, check it when the window closes.
+            window = self.call.intent.idempotency_window
+            if window and (closes_at := state.record.first_at + nanoseconds(window)) > started_at:
+                return {"due_at": closes_at}
+        except (
+            errors.EffectUnresolvedError,
+            errors.EffectInFlightError,
+            errors.EffectFailedError,
+            errors.EffectConflictError,
+            CallbackError,
+        ) as error:
+            return (yield from self._after_error(error))
+        return {}
+
+    def _after_error(self, error: Exception) -> Steps[dict[str, Any]]:
+        retry, now = self.policy.retry, self.call.ctx.now()
+        if retry_at := getattr(error, "retry_at", None):
+            return {"due_at": retry_at}
+        failed = self._row.record.failed_lookups + 1
+        delay = retry.delay(failed, self.app.random())
+        if self.failure is not None and isinstance(self.failure.error, errors.RetryAfter):
+            yield from self.permit.hold(self.failure.error)
+        return {"failed_lookups": failed, "due_at": now + nanoseconds(delay) if retry.allows(failed) else None}
+
+
+def skip_lookup(row: Row[CallRecord], at: int) -> Steps[None]:
+    """Cancel the background lookup of an effect whose `reconcile` needs an argument that was not stored.
+
+    The lookup happens when the application next calls the effect.
+    """
+    yield supersede(row, at, due_at=None, traceback=None)

@@ -1,0 +1,551 @@
+"""One execution of a job: from its claim until it completes, waits or is parked."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from journal import errors
+from journal._codec.keys import decode_key, encode_key
+from journal._codec.payloads import TypeMismatchError
+from journal._core.jobs.changes import endings
+from journal._core.jobs.changes.endings import Ending
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
+from journal._core.jobs.model.states import appended, supersede
+from journal._core.jobs.running.branches import QUIET_SECONDS, CallId, Missing, Replay, Turn, call_id, first_position
+from journal._core.jobs.running.history import History
+from journal._core.jobs.running.recording import Recorder, Update
+from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, Suspended
+from journal._core.validation import nanoseconds
+from journal._job_keys import JOBS, key_of
+from journal._records import CallKind, CallRecord, Divergence, JobRecord, ParkReason, WaitReason, WorkerRow
+from journal._store import Receipt, Row, Write, index_keys
+from recovery.retry import Retry
+
+T = TypeVar("T")
+
+STORAGE_ERRORS: Final = (
+    errors.CommitFailedError,
+    errors.CorruptRecordError,
+    errors.JournalBusyError,
+    errors.JournalClosedError,
+    errors.JournalFullError,
+    errors.JournalUnavailableError,
+)
+_STORAGE_DELAY_SECONDS: Final = 5
+"""How long a job waits after a storage error, so that a lasting error does not fill the log with retries."""
+_PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
+    errors.EffectFailedError: "failed",
+    errors.EffectPrunedError: "failed",
+    errors.WaitTimeoutError: "failed",
+    errors.JobCancelledError: "failed",
+    errors.EffectUncertainError: "uncertain",
+    errors.EffectConflictError: "conflict",
+}
+_MISTAKES: Final = (
+    TypeError,
+    ValueError,
+    RuntimeError,
+    errors.InvalidOperationError,
+    errors.IdentityConflictError,
+    errors.JobConflictError,
+)
+"""If a call raises one of these to the handler, the handler has misused it, and would do so again."""
+CODE_REASONS: Final = ("code-changed", "diverged", "invalid-operation")
+"""The reasons for parking that may not apply to a worker with other code."""
+
+
+class Execution(Recorder):
+    """The state that the calls of one execution share.
+
+    Attributes:
+        endings: One for each request to suspend. Concurrent branches can add several, of which `finish` picks one.
+        settled: The encoded keys of the effects that are known to have a final outcome.
+        running: A token for each call that has not ended, even if the handler has cancelled it.
+        deadlines: When each running function becomes overdue, in monotonic seconds.
+        confirmed_at: When a commit or a read last showed that the claim is valid, in monotonic seconds.
+        limited_since: The place in line of the limited call for which the job was woken, until that call starts.
+        uses: How often each call, or each name of a wait, was used in this execution.
+        waits: The latest call that used each name of a wait.
+        new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
+        patches: The answers that `App.patched` has chosen in this execution.
+        has_returned: Whether the handler's own function has returned.
+        is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
+        on_suspend: Called when the execution starts to end. A branch may call it.
+    """
+
+    claim: Row[JobRecord]
+
+    def __init__(
+        self,
+        app: AppContext,
+        handler: HandlerSpec,
+        claim: Row[JobRecord],
+        is_stopping: Callable[[], bool],
+        *,
+        is_dry: bool = False,
+    ) -> None:
+        super().__init__(app, app.ctx)
+        self.handler = handler
+        self.claim = claim
+        self.job = claim.record
+        self.key = key_of(self.job)
+        self.history = History(self.job)
+        self.calls = self.history.calls
+        self.replay = Replay(app, self.check)
+        self.endings: list[Ending] = []
+        self.settled: set[bytes] = set()
+        self.running: set[object] = set()
+        self.deadlines: dict[object, float] = {}
+        self.confirmed_at = self.replay.started_at
+        self.limited_since = self.job.limited_since
+        self.uses: Counter[Any] = Counter()
+        self.waits: dict[str, Turn] = {}
+        self.new_waits: set[CallId] = set()
+        self.patches: dict[str, bool] = {}
+        self.has_returned = False
+        self.is_dry = is_dry
+        self.is_stopping = is_stopping
+        self.on_suspend: Callable[[], None] = lambda: None
+        self._has_ended = False
+        self._notes: dict[CallId, Update] = {}
+        self._saving: dict[str, Turn] = {}
+        self._lock = app.new_lock()
+
+    # The start
+
+    def begin(self, payload: bytes, *, has_history: bool) -> Steps[Any]:
+        """Load the job's history, and return its decoded operation. `payload` is its JSON, or empty if it is unread.
+
+        Raise `Suspended` to park the job if decoding fails, or if the app lacks an effect or step that was recorded.
+        """
+        if has_history:
+            yield Read(self.history.read, is_long=self.ctx.store.is_remote)
+            self.history.prepare(self.replay, checks_path=self.handler.on_diverged == "park")
+            self._check_declarations()
+        if not payload:
+            (payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))
+        try:
+            operation = self.handler.schema.decode(payload)
+        except TypeMismatchError as error:
+            raise self.park("invalid-operation", error) from None
+        self.replay.started_at = self.replay.progress_at = self.ctx.monotonic()
+        return operation
+
+    def _check_declarations(self) -> None:
+        requires = self.history.requirements()
+        if missing := [name for name in requires if name not in self.app.declared]:
+            error = LookupError(
+                f"the job recorded {', '.join(missing)}, which this worker does not declare; "
+                "restore the original name (with name=), key= and scope=, or cancel the job"
+            )
+            raise self.park("code-changed", error, requires=requires)
+
+    # Calls
+
+    def enter(self, turn: Turn, steps: Steps[T]) -> Steps[T | Suspended]:
+        """Wrap a call at the moment when the handler makes it.
+
+        The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
+        """
+        return self._run(turn, steps, list(self._notes.copy().values()))
+
+    def _run(self, turn: Turn, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
+        self.running.add(steps)
+        try:
+            self.check()
+            if self._notes:  # A task that the handler cancelled just before this call has only ended since.
+                notes = [note for note in self._notes.copy().values() if note in notes or _is_cancellation(note)]
+            if notes:
+                yield from self._save_notes(turn, notes)
+            return (yield from steps)
+        except STORAGE_ERRORS as error:
+            return self.postpone(error)
+        except Suspended as suspended:
+            return suspended
+        except _MISTAKES as error:
+            errors.mark_misuse(error)
+            raise
+        finally:
+            self.running.discard(steps)
+
+    def new_call(self, turn: Turn, kind: CallKind, key: bytes, name: str, **fields: Any) -> CallRecord:
+        """Return the record that a call gets if it has none yet."""
+        age = int((turn.started_at - self.replay.started_at) * 1e9)
+        return CallRecord(self.key, kind, key, name, age=age, is_main=turn.is_main, **fields)
+
+    def use(self, call: CallRecord) -> bool:
+        """Return whether this is the first use of a call's key in the execution.
+
+        Raise `RuntimeError` for a second use, unless the function was declared with `key=`.
+        """
+        is_first = self.count_use(call_id(call)) == 0
+        if not is_first and not call.is_keyed:
+            raise RuntimeError(
+                f"{call.kind} {call.name!r} was already used in this job; declare it with scope='job' and a key= that "
+                "differs in each round, such as the loop's counter"
+            )
+        return is_first
+
+    def count_use(self, name: Any) -> int:
+        """Count a use of a call or of a name, and return the number of earlier uses."""
+        with self._lock:
+            self.uses[name] += 1
+            return self.uses[name] - 1
+
+    def reach(self, turn: Turn, call: CallRecord) -> Steps[None]:
+        """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
+        turn.call = call
+        recorded = self.replay.reach(call_id(call))
+        if recorded is None or not recorded.cancelled_after or not turn.is_async:
+            return
+        deadline = turn.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
+        while (seconds := deadline - self.ctx.monotonic()) > 0:
+            self.check()
+            yield Block(turn, seconds)
+        self.check()
+        yield from self.record(call, cancelled_after=0)
+
+    def take_turn(self, turn: Turn, call: CallRecord) -> Steps[None]:
+        """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
+        return self.replay.take_turn(turn, self.replay.rank_of(call_id(call)))
+
+    def pin(self, call: CallRecord, pinned: str, error: str | None, outcome: int) -> None:
+        """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
+        self._notes[call_id(call)] = Update(call, {"pinned": pinned, "error": error, "outcome": outcome})
+
+    def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
+        """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
+        known = self.history.record_of(call)
+        if known and known.pinned == "pruned":
+            raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
+        try:
+            return (yield from steps)
+        except errors.EffectPrunedError as error:
+            self.pin(call, "pruned", None, error.position)
+            raise
+
+    def link(self, call: CallRecord, outcome: Row[Any], **fields: Any) -> Steps[bool]:
+        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile."""
+        guards = {index_keys(outcome.record)[0]: outcome.position}
+        return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
+
+    def note_cancelled(self, turn: Turn) -> None:
+        """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""
+        call = turn.call
+        # If the call had an outcome, only this replay was slow. That must not overwrite what the job first saw.
+        if call is None or call_id(call) in self.replay.outcomes:
+            return
+        fields: dict[str, Any] = {"cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1}
+        if call.kind == "wait":
+            fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
+        self._notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
+
+    def _save_notes(self, turn: Turn, notes: list[Update]) -> Steps[None]:
+        """Store what the handler had seen when it made a call. One branch at a time does so for all."""
+        while unsaved := [note for note in notes if self._notes.get(call_id(note.call)) is note]:
+            if self._saving.setdefault("turn", turn) is not turn:
+                yield Pause(math.inf)
+                continue
+            try:
+                yield from self.record_all(unsaved)
+                for note in unsaved:
+                    self._notes.pop(call_id(note.call), None)
+            finally:
+                self._saving.clear()
+
+    @contextlib.contextmanager
+    def overdue_after(self, seconds: float) -> Iterator[None]:
+        """Let the job count as overdue if the `with` block takes longer than `seconds`."""
+        token = object()
+        self.deadlines[token] = self.ctx.monotonic() + seconds
+        try:
+            yield
+        finally:
+            del self.deadlines[token]
+
+    # One path
+
+    def check_path(self, turn: Turn, action: str, call: CallRecord) -> Steps[None]:
+        """Park the job unless it has reached every effect that may have happened. `action` describes its new `call`.
+
+        The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
+        """
+        if missing := (yield from self.replay.find_missing(turn, self._patience())):
+            raise self.diverge(action, missing, call)
+        for name, row in self.replay.skippable.copy().items():
+            # Code that has no call of `patched` here is running the job, as after a rollback.
+            is_bypassed_patch = turn.is_main and row.record.is_main
+            if row.record.kind == "effect" or is_bypassed_patch:
+                yield from self._mark_skipped(row)
+                self.replay.skippable.pop(name, None)
+
+    def _mark_skipped(self, row: Row[CallRecord]) -> Steps[None]:
+        """Mark the call that `row` was at the start. A conflict means that a branch has reached it after all."""
+        write = supersede(row, self.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
+        result = yield from self.record_all([], write)
+        if isinstance(result, Receipt):
+            self.remember(appended(result)[0])
+
+    def diverge(self, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
+        """End the execution because it has left the job's path."""
+        if missing.call.kind == "wait":
+            problem = (
+                f"has not reached wait {missing.call.name!r}, which another version of the code has started; "
+                "deploy that version again"
+            )
+        else:
+            problem = (
+                f"has not reached {describe_call(missing.call)}, which may have happened; "
+                "make the decision in a step, guard a change of the code with app.patched()"
+            )
+        error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
+        if missing.is_certain or self.job.has_stalled or self.is_dry:
+            new = () if call is None else (call.kind, call.key, call.name, call.arguments)
+            return self.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))
+        return self.back_off(self.handler.retry, 1, error, has_stalled=True)
+
+    def reject_changed_value(self, call: CallRecord) -> Suspended:
+        """Park the job because a submission or delivery has the ID of a recorded one, but not its value."""
+        error = RuntimeError(
+            f"the replay has reached {describe_call(call)}, but with another value; derive each ID from its item, "
+            "and get lists, times and random values in a step; to keep the first value, retry with accept_changes=True"
+        )
+        return self.park("diverged", error)
+
+    # The claim
+
+    def remember(self, row: Row[CallRecord]) -> None:
+        """Note the latest record of a call."""
+        self.history.remember(row)
+
+    def guards(self) -> dict[bytes, int]:
+        """Return the guard that makes a write conflict if the job was cancelled or taken over."""
+        self.stop_if_dry()
+        return {JOBS + self.key: self.claim.position}
+
+    def after_commit(self, conflicts: dict[bytes, Row[Any] | None]) -> None:
+        """Raise `Suspended` if a commit failed because the claim is gone."""
+        self.check_claim(conflicts.get(JOBS + self.key, self.claim))
+
+    def check_claim(self, current: Row[JobRecord] | None) -> None:
+        """Raise `Suspended` if the job's current row shows that it was cancelled or taken over."""
+        if current is None or current.position != self.claim.position:
+            raise self.suspend(Ending(event="release"))
+        self.confirmed_at = self.ctx.monotonic()
+
+    def confirm_claim(self) -> Steps[None]:
+        """Check the claim before a step runs. A remote store is not asked again within one poll interval."""
+        if self.ctx.store.is_remote and self.ctx.monotonic() < self.confirmed_at + POLL_SECONDS:
+            return
+        (current,) = yield Read(lambda reader: reader.get([JOBS + self.key]), basis=set())
+        self.check_claim(current)
+
+    def is_suspended(self) -> bool:
+        """Return whether something has asked to end the execution without a result."""
+        return bool(self.endings)
+
+    def check(self) -> None:
+        """Raise `Suspended` if the execution is ending or the worker is shutting down."""
+        if self.is_suspended() or self._has_ended:
+            raise Suspended
+        if self.is_stopping():
+            raise self.suspend(Ending(event="release"))
+
+    def stop_if_dry(self) -> None:
+        """End a trial, because the next thing would write or run."""
+        if self.is_dry:
+            raise self.suspend(Ending(event="release"))
+
+    # Ways to end. Each returns the exception to raise.
+
+    def suspend(self, ending: Ending) -> Suspended:
+        """End the execution. Every call in progress that is waiting, and every later call, raises `Suspended`."""
+        self.endings.append(ending)
+        self.replay.wake_all()
+        self.on_suspend()
+        return Suspended()
+
+    def wait(self, reason: WaitReason, error: BaseException | None = None, **fields: Any) -> Suspended:
+        """Make the job wait."""
+        return self.suspend(Ending(event="wait", reason=reason, error=self._text(error), **fields))
+
+    def park(self, reason: ParkReason, error: BaseException, **fields: Any) -> Suspended:
+        """Park the job."""
+        return self.suspend(Ending(event="park", reason=reason, error=self._text(error), **fields))
+
+    def back_off(self, retry: Retry, used: int, error: BaseException, **fields: Any) -> Suspended:
+        """Make the job wait until its next attempt is due."""
+        due_at = self.ctx.now() + nanoseconds(retry.delay(used, self.app.random()))
+        return self.wait("retry", error, due_at=due_at, **fields)
+
+    def retry_call(self, call: CallRecord, retry: Retry, runs: int, error: BaseException, **fields: Any) -> Suspended:
+        """Act like `back_off` for a failed call. Its failures under keys that the job no longer uses count too."""
+        abandoned = self._abandoned_failures(call)
+        if not abandoned or retry.allows(runs + abandoned):
+            return self.back_off(retry, runs + abandoned, error, **fields)
+        problem = RuntimeError(
+            f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
+            f"make random values and times in a step of their own; the last attempt raised {self._text(error)}"
+        )
+        return self.park("retries-exhausted", problem, **fields)
+
+    def _abandoned_failures(self, call: CallRecord) -> int:
+        """Count the failed calls of a function that were recorded after the last one that this execution has reached."""
+        earlier = {name: row for name, row in self.calls.copy().items() if first_position(row) < self.claim.position}
+        if call_id(call) in earlier:  # Its key is stable. Other branches may just not have reached their calls yet.
+            return 0
+        count = 0
+        for name, row in reversed(earlier.items()):
+            other = row.record
+            if (other.kind, other.name) != (call.kind, call.name):
+                continue
+            if name not in self.replay.unreached:
+                break
+            count += other.error is not None and not other.pinned and other.generation == self.job.generation
+        return count
+
+    def postpone(self, error: BaseException) -> Suspended:
+        """Make the job wait briefly after a storage error, without using up any of its retries."""
+        return self.wait("storage-error", error, due_at=self.ctx.now() + nanoseconds(_STORAGE_DELAY_SECONDS))
+
+    def fail(self, error: BaseException, traceback: str | None = None) -> Suspended:
+        """End the execution because of an exception that the handler did not catch."""
+        for leaf in _leaves(error):
+            if reason := _PARKING_ERRORS.get(type(leaf)):
+                key = getattr(leaf, "key", None)
+                return self.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
+            if errors.is_misuse(leaf):
+                return self.park("failed", leaf, traceback=traceback)
+            if isinstance(leaf, STORAGE_ERRORS):
+                return self.postpone(leaf)
+        failures = self.job.failures + 1
+        if self.handler.retry.allows(failures):
+            return self.back_off(self.handler.retry, failures, error, failures=failures, traceback=traceback)
+        return self.park("retries-exhausted", error, failures=failures, traceback=traceback)
+
+    def interrupt(self, error: BaseException) -> None:
+        """Treat an exception such as `SystemExit` like the death of the process."""
+        self.suspend(endings.death(self.job, self.handler.retry, errors.error_text(error, self.ctx.redact)))
+
+    def _text(self, error: BaseException | None) -> str | None:
+        return None if error is None else errors.error_text(error, self.ctx.redact)
+
+    # The end
+
+    def conclude(self, turn: Turn, *, saves_notes: bool) -> Steps[None]:
+        """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
+
+        With `saves_notes`, a replay will see the failures and cancellations that the handler has seen.
+        """
+        self.has_returned = True
+        while (yield from self._wait_for_branches(turn)) or self.replay.required:
+            if missing := (yield from self.replay.find_missing(turn, self._patience())):
+                raise self.diverge("complete the job", missing)
+        if saves_notes:
+            yield from self._save_notes(turn, list(self._notes.values()))
+
+    def _patience(self) -> float:
+        return QUIET_SECONDS if self.is_dry else max(self.app.wait_timeout, QUIET_SECONDS)
+
+    def _wait_for_branches(self, turn: Turn) -> Steps[bool]:
+        """Wait while a branch is in an effect or step, and return whether one was."""
+        if turn.is_async:
+            yield LetTasksRun()
+        if not self.has_unfinished_work():
+            return False
+        pause = Pause(math.inf)
+        while self.has_unfinished_work():
+            self.check()
+            yield pause
+        if not turn.is_async:
+            yield Block(turn, POLL_SECONDS)  # A thread needs a moment to make its next call.
+        return True
+
+    def has_unfinished_work(self) -> bool:
+        """Return whether a call or timer is in progress that the end of the handler does not drop, as it does a wait."""
+        if self.replay.waits_for_timer():
+            return True
+        waits = self.replay.blocked.copy().values()
+        return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits)
+
+    def finish(self, result: bytes | None) -> Steps[Ending]:
+        """Drop the remaining waits, wait for the running calls, and return how the execution has ended."""
+        self._has_ended = True
+        self.replay.wake_all()
+        pause = Pause(math.inf)
+        while self.running:
+            yield pause
+        ending = self.ending(result)
+        if ending.event == "complete":
+            for call in self.replay.unreached.values():
+                if self.history.may_have_happened(call):
+                    fields = {"key": decode_key(call.key), "handler": self.job.handler, "op_id": self.job.op_id}
+                    yield Log("warning", "effect_not_replayed", fields)
+        if ending.event == "park" and ending.reason in CODE_REASONS and not self.is_dry:
+            workers = yield Read(reading.read_workers)
+            if assignee := self._better_worker(workers, ending):
+                return Ending(event="release", assignee=assignee)
+        return ending
+
+    def ending(self, result: bytes | None = None) -> Ending:
+        """Return the most important of the `endings`. If there is none, the job completes with `result`."""
+        ending = max(self.endings, key=_precedence, default=Ending(event="complete", result=result))
+        return replace(
+            ending,
+            is_settled=all(key in self.settled for kind, key in self.calls if kind == "effect"),
+            used_values=self.history.inbox.used(),
+            has_used_reservations=not self.limited_since,
+        )
+
+    def _better_worker(self, workers: dict[int, WorkerRow], ending: Ending) -> int:
+        """Return the ID of a worker whose code may fit a job that this one would park, or 0.
+
+        It declares what the job requires. If that is unknown, the worker that was started last gets one try.
+        """
+        others = {
+            number: worker
+            for number, worker in workers.items()
+            if self.job.handler in worker.handlers and worker.owner != self.job.owner
+        }
+        if ending.requires:
+            fitting = [number for number, worker in others.items() if set(ending.requires) <= set(worker.declared)]
+            return fitting[self.job.operation % len(fitting)] if fitting else 0
+        if self.job.assignee:
+            return 0
+        newer = [number for number, worker in others.items() if worker.opened_after >= self.app.opened_after]
+        return max(newer, key=lambda number: others[number].opened_after, default=0)
+
+
+def describe_call(call: CallRecord) -> str:
+    """Return the name of an effect, a submission or a delivery for an error message."""
+    key = decode_key(call.key)
+    if call.kind == "submit":
+        return f"the submission of {key[1]!r} to {call.name!r}"
+    if call.kind == "deliver":
+        return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
+    return f"effect {key!r}"
+
+
+def _is_cancellation(note: Update) -> bool:
+    return "cancelled_after" in note.fields
+
+
+def _precedence(ending: Ending) -> tuple[bool, bool, int]:
+    """Return a sort key for `endings`. Parking ranks highest, then the retry due last, so that no retry is early."""
+    return ending.event == "park", ending.reason == "retry", ending.due_at or 0
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        for member in error.exceptions:
+            yield from _leaves(member)
+    else:
+        yield error

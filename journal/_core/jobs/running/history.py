@@ -1,0 +1,129 @@
+"""What earlier executions of a job have recorded. It is read in a few batches, however many calls there are."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal._core.effects import ledger
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.model.declarations import declaration
+from journal._core.jobs.running.branches import CallId, Replay, call_id, first_position
+from journal._job_keys import key_of
+from journal._records import CallRecord, JobRecord, OperationRecord
+from journal._store import STEPS, Reader, Row, shorten
+
+
+class History:
+    """A job's recorded calls.
+
+    Attributes:
+        calls: The last known record of each call. The execution keeps it up to date.
+        results: By call, the row of the effect's last event, of the step's result or of the finished job that it
+            waited for, as of the start of the execution.
+        checked_waits: The waits that a patch can make required. None were recorded before an operator accepted changes.
+        last_wait: The wait that earlier executions started last, or `None`.
+        submitted: By stream and ID, the operations that the job has submitted. They are read only if one has changed.
+    """
+
+    def __init__(self, job: JobRecord) -> None:
+        self.calls: dict[CallId, Row[CallRecord]] = {}
+        self.results: dict[CallId, Row[Any]] = {}
+        self.inbox = topics.Inbox(key_of(job))
+        self.checked_waits: list[CallRecord] = []
+        self.last_wait: CallRecord | None = None
+        self.submitted: dict[str, dict[str, OperationRecord]] = {}
+        self._job = job
+        self._by_arguments: dict[tuple[str, bytes | None], list[CallRecord]] = {}
+
+    def read(self, reader: Reader) -> None:
+        """Read the calls, their results and the delivered values."""
+        for row in sorted(reading.read_calls(reader, self._job), key=first_position):
+            self.remember(row)
+        calls = [row.record for row in self.calls.values()]
+
+        effects = [call for call in calls if call.kind == "effect"]
+        states = reading.read_effects(reader, [call.key for call in effects])
+        for call, state in zip(effects, states, strict=True):
+            self._by_arguments.setdefault((call.name, call.arguments), []).append(call)
+            if state is not None:
+                self.results[call_id(call)] = state
+
+        steps = {STEPS + shorten(call.key): call for call in calls if call.kind == "step"}
+        for key, result in reading.get_all(reader, steps).items():
+            if result is not None:
+                self.results[call_id(steps[key])] = result
+
+        single_waits = [call for call in calls if len(call.sources) == 1]
+        finished = topics.finished_jobs(reader, [call.sources[0] for call in single_waits])
+        for call in single_waits:
+            if call.sources[0] in finished:
+                self.results[call_id(call)] = finished[call.sources[0]]
+
+        self.last_wait = next((call for call in reversed(calls) if call.kind == "wait"), None)
+        if self.last_wait is not None:
+            self.inbox.read(reader)
+
+    def remember(self, row: Row[CallRecord]) -> None:
+        """Note the latest record of a call."""
+        self.calls[call_id(row.record)] = row
+        self.inbox.note_call(row.record)
+
+    def record_of(self, call: CallRecord) -> CallRecord | None:
+        """Return the latest record of a call, or `None` if it has none."""
+        row = self.calls.get(call_id(call))
+        return row.record if row else None
+
+    def effects_like(self, call: CallRecord) -> list[CallRecord]:
+        """Return the calls of an effect with the same arguments that earlier executions made, under any key."""
+        return self._by_arguments.get((call.name, call.arguments), [])
+
+    def requirements(self) -> tuple[str, ...]:
+        """Return the `declaration` of each effect and step that the job has called."""
+        calls = (row.record for row in self.calls.values() if row.record.kind in ("effect", "step"))
+        return tuple(sorted({declaration(call.kind, call.name, call.is_keyed, call.is_job_scoped) for call in calls}))
+
+    def prepare(self, replay: Replay, *, checks_path: bool) -> None:
+        """Tell a replay which calls it has to expect."""
+        patch = None
+        for name, row in self.calls.items():
+            call = row.record
+            if call.kind == "watch":
+                continue
+            replay.unreached[name] = call
+            if position := self._outcome_position(row):
+                replay.outcomes[name] = position
+            is_checked = checks_path and first_position(row) > self._job.accepted
+            if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
+                patch = name
+            if call.kind == "wait" and is_checked:
+                self.checked_waits.append(call)
+                if patch is not None:
+                    replay.require_wait(call, patch)
+            elif self.may_have_happened(call):
+                if is_checked:
+                    replay.required[name] = call
+            elif call.kind in ("effect", "patch") and not call.pinned and not call.is_skipped:
+                replay.skippable[name] = row
+
+    def may_have_happened(self, call: CallRecord) -> bool:
+        """Return whether a call is an effect or a submission that may have acted on behalf of the job."""
+        if call.kind == "submit":
+            return True
+        if call.kind != "effect" or call.is_skipped:
+            return False
+        state = self.results.get(call_id(call))
+        return state is not None and ledger.phase_of(state) != "none" and ledger.may_have_happened(state.record)
+
+    def _outcome_position(self, row: Row[CallRecord]) -> int:
+        """Return the position at which a call got its outcome, or 0 if it has none."""
+        call = row.record
+        if call.pinned:
+            return call.outcome or row.position
+        if call.is_skipped:
+            return 0
+        if call.kind not in ("effect", "step"):
+            return 0 if call.answer is None else row.position
+        result = self.results.get(call_id(call))
+        if result is None or (call.kind == "effect" and not ledger.is_final(result.record)):
+            return 0
+        return max(result.position, first_position(row))  # Another caller may have produced it long before.

@@ -1,0 +1,210 @@
+"""The parts that all calls of an `App`'s effects and steps share, inside a job or not."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal._core.effects.ledger import is_open, record_of
+from journal._core.effects.protocol import EffectCall
+from journal._core.jobs.limits.permits import Permit
+from journal._core.jobs.model.declarations import AppContext, Policy
+from journal._core.jobs.running.execution import Execution
+from journal._core.requests import Read, Reconcile, Steps, Suspended
+from journal._records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
+from journal._store import Row, Write, read_restored
+from journal.errors import (
+    EffectUncertainError,
+    EffectUnresolvedError,
+    RetryAfter,
+    is_after_action,
+    is_negative_answer,
+    is_nested,
+    is_not_performed,
+)
+from recovery.retry import Retry
+
+_THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
+"""A call that has met only `RetryAfter` for this long is exhausted, because that uses no attempts."""
+
+
+class RunTimeoutError(TimeoutError):
+    """Ends an attempt that was cancelled because its `run_timeout` had passed. It proves nothing about the effect."""
+
+
+class _TooEarly(Suspended):
+    """Discards a lookup's negative answer, which does not count before `quiet_at`."""
+
+    def __init__(self, quiet_at: int) -> None:
+        super().__init__()
+        self.quiet_at = quiet_at
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """The exception of an attempt or of a lookup."""
+
+    error: Exception
+    is_lookup: bool = False
+
+
+def is_permanent(policy: Policy, error: BaseException) -> bool:
+    """Return whether an exception is one of the function's final refusals."""
+    return isinstance(error, policy.permanent) and not isinstance(error, RunTimeoutError | RetryAfter)
+
+
+class AppCall(ABC):
+    """The base of an app's effect calls. Subclasses complete it to a `Supervisor`, which documents the methods.
+
+    Attributes:
+        failure: The exception of the last attempt or lookup, until it is reported.
+    """
+
+    wait_seconds: float | None = 0
+
+    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, permit: Permit) -> None:
+        self.app = app
+        self.call = call
+        self.policy = policy
+        self.permit = permit
+        self.may_repeat = True
+        self.probes = False
+        self.failure: Failure | None = None
+
+    def classify(self, error: Exception) -> str | None:
+        """Return the reason under which an exception from the function is recorded, if it was declared."""
+        self.failure = Failure(error)
+        if isinstance(error, RunTimeoutError) or is_nested(error):
+            return None
+        if is_permanent(self.policy, error):
+            return "permanent"
+        is_declared = isinstance(error, self.policy.not_performed) and not is_after_action(error)
+        return "not-performed" if is_declared or is_not_performed(error) else None
+
+    @abstractmethod
+    def commit_intent(self, write: Write) -> Steps[Any]:
+        """Commit an intent."""
+
+    def commit_success(self, write: Write) -> Steps[Any]:
+        """Commit the outcome of a successful run."""
+        return (yield write)
+
+    def look_up(self, request: Reconcile) -> Steps[Any]:
+        """Call the lookup under the effect's limits."""
+        yield from self.take_permit()
+        return (yield from self.ask(request))
+
+    def take_permit(self) -> Steps[None]:
+        """Take the effect's limits for a lookup. Raise `Delayed` if that is not possible now."""
+        yield from self.permit.release()
+        yield from self.permit.take()
+
+    def ask(self, request: Reconcile) -> Steps[Any]:
+        """Call the lookup, and keep its exception unless that is its answer."""
+        asked_at = self.call.ctx.now()
+        try:
+            answer = yield request
+        except Exception as error:
+            if is_negative_answer(error):
+                yield from self.check_negative_answer(asked_at)
+            else:
+                self.failure = Failure(error, is_lookup=True)
+            raise
+        if answer is None:
+            yield from self.check_negative_answer(asked_at)
+        return answer
+
+    def check_negative_answer(self, asked_at: int) -> Steps[None]:
+        """End the call if the request of an attempt that a restore has lost could still arrive."""
+        mark = yield from self.find_restore()
+        if mark is None or asked_at >= (quiet_at := mark.at + self.call.grace()):
+            return
+        # Until the confirmation, the effect protocol itself acts on a negative answer only if the effect is open.
+        if mark.confirmed_at or is_open((yield self.call.read_state())):
+            raise _TooEarly(quiet_at)
+
+    def keep_finding(self, write: Write) -> Steps[None]:
+        """For an intent that is not committed, keep the lookup's finding that the last attempt was not performed."""
+        if write.records[:-1]:
+            yield replace(write, records=write.records[:-1])
+
+    def find_restore(self, root: int = 0) -> Steps[RestoredRow | None]:
+        """Return the restore that may have lost an attempt of a job with this `root`, if the effect has a lookup."""
+        if self.call.intent.reconcile is None or not (self.app.ctx.store.is_restored or self.app.was_restored):
+            return None
+        mark: RestoredRow | None = yield Read(read_restored)
+        is_newer = mark is not None and mark.confirmed_at and root > mark.confirmed_head
+        return None if is_newer else mark
+
+    def settle(self, hint: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
+        """Run the effect protocol once."""
+        try:
+            return (yield from replace(self.call, supervisor=self, hint=hint).settle())
+        except _TooEarly as early:
+            raise EffectUnresolvedError(self.call.key, "too-early", retry_at=early.quiet_at) from None
+
+    def value(self, state: Row[EffectEntry]) -> Any:
+        """Return the function's result from an accepted state."""
+        result = self.call.result(state)
+        return result if self.call.guarantee is IDEMPOTENT else result.proof
+
+    def uncertain(self, state: Row[EffectEntry] | None) -> Any:
+        """Return `None` or raise for an uncertain outcome, as `on_uncertain` requires."""
+        if self.policy.on_uncertain != "continue":
+            raise EffectUncertainError(self.call.key, record_of(state))
+
+
+class Budget:
+    """The retry counters of one call in a job. Methods that count something return the `CallRecord` fields to store."""
+
+    def __init__(self, execution: Execution, call: CallRecord, retry: Retry) -> None:
+        self._execution = execution
+        self._call = call
+        self._retry = retry
+
+    def current(self) -> CallRecord:
+        """Return a record with the call's counters. They start again after `Job.retry`."""
+        known = self._execution.history.record_of(self._call)
+        return known if known and known.generation == self._execution.job.generation else self._call
+
+    def runs(self) -> int:
+        """Return the number of attempts."""
+        return self.current().runs
+
+    def failed_lookups(self) -> int:
+        """Return the number of failed lookups."""
+        return self.current().failed_lookups
+
+    def allows_run(self) -> bool:
+        """Return whether another attempt may start."""
+        return self._retry.allows(self.runs())
+
+    def allows_lookup(self) -> bool:
+        """Return whether another lookup may follow a failed one."""
+        return self._retry.allows(self.failed_lookups())
+
+    def counted(self, *, runs: int = 0, failed_lookups: int = 0) -> dict[str, Any]:
+        """Add to the counters."""
+        last = self.current()
+        return {
+            "generation": self._execution.job.generation,
+            "runs": last.runs + runs,
+            "failed_lookups": last.failed_lookups + failed_lookups,
+            "throttled_since": last.throttled_since,
+            "has_given_up": last.has_given_up,
+        }
+
+    def after_failure(self, *, runs: int = 0, failed_lookups: int = 0) -> dict[str, Any]:
+        """Add to the counters after an exception other than `RetryAfter`."""
+        return self.counted(runs=runs, failed_lookups=failed_lookups) | {"throttled_since": 0}
+
+    def after_retry_after(self, *, runs: int = 0, is_lookup: bool = False) -> dict[str, Any]:
+        """Note a `RetryAfter`. If there has been nothing else for a day, use up the attempts or the lookups."""
+        now = self._execution.ctx.now()
+        fields = self.counted(runs=runs)
+        fields["throttled_since"] = fields["throttled_since"] or now
+        if now - fields["throttled_since"] >= _THROTTLED_NS_MAX:
+            fields["failed_lookups" if is_lookup else "runs"] = self._retry.attempts
+        return fields

@@ -1,0 +1,137 @@
+"""Calls of an `App`'s steps in a job."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal import errors
+from journal._core.effects.steps import StepCall
+from journal._core.jobs.limits.permits import Delayed, Permit
+from journal._core.jobs.model.declarations import Policy
+from journal._core.jobs.running.blocking import block_delayed
+from journal._core.jobs.running.branches import Turn, call_id
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.retries import Budget, is_permanent
+from journal._core.requests import CallbackError, Steps
+from journal._records import StepRecord
+from journal._store import Conflict, Receipt, Row, Write
+
+
+class JobStep:
+    """A call of a step inside a job, and its `StepSupervisor`."""
+
+    def __init__(
+        self, call: StepCall, policy: Policy, values: dict[str, Any], execution: Execution, turn: Turn
+    ) -> None:
+        self._call = call
+        self._policy = policy
+        self._execution = execution
+        self._turn = turn
+        self._record = execution.new_call(
+            turn, "step", call.encoded_key, policy.name, is_keyed=policy.is_keyed, is_job_scoped=policy.is_job_scoped
+        )
+        self._budget = Budget(execution, self._record, policy.retry)
+        self._permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
+        self._is_recorded = False
+
+    def run(self) -> Steps[Any]:
+        """Return the step's result."""
+        execution = self._execution
+        is_first = execution.use(self._record)
+        yield from execution.reach(self._turn, self._record)
+        yield from execution.take_turn(self._turn, self._record)
+        return (yield from execution.pinning_pruned(self._record, self._result(is_first)))
+
+    def _result(self, is_first: bool) -> Steps[Any]:
+        execution = self._execution
+        known = execution.history.record_of(self._record)
+        if known and (known.pinned or self._budget.current().has_given_up):
+            raise self._failure()
+        result = execution.history.results.get(call_id(self._record))
+        is_replay = result is not None and known is not None and not known.runs  # Success resets the count.
+        if result is None or not is_replay:
+            result = yield from self._reach_result(is_new=known is None and is_first and not self._policy.is_shared)
+        if not (is_replay and is_first):  # A replay ignores the arguments.
+            self._call.check_request(result)
+        try:
+            return self._call.value(result)
+        except TypeError as error:
+            raise execution.park("code-changed", error) from None
+
+    def _reach_result(self, *, is_new: bool) -> Steps[Row[StepRecord]]:
+        execution = self._execution
+        execution.stop_if_dry()
+        execution.replay.give_way(self._turn)
+        self._permit.counts()
+        while True:
+            if result := (yield from self._attempt(is_new)):
+                known = execution.history.record_of(self._record)
+                is_recorded = self._is_recorded or (known is not None and not known.runs)
+                if is_recorded or (yield from execution.link(self._record, result, runs=0)):
+                    return result
+            is_new = False
+
+    def _attempt(self, is_new: bool) -> Steps[Row[StepRecord] | None]:
+        """Run the step unless it has a result. Return `None` to try again at once."""
+        execution = self._execution
+        try:
+            return (yield from self._permit.releasing(self._call.settle(self, is_new=is_new)))
+        except Delayed as delayed:
+            yield from block_delayed(execution, self._turn, self._policy, self._permit, delayed)
+        except CallbackError as wrapper:
+            yield from self._after_failure(wrapper.error)
+        except TypeError as error:  # The result cannot be stored.
+            raise execution.park("failed", error) from None  # Running it again would cost as much, and end the same.
+        return None
+
+    def _after_failure(self, error: BaseException) -> Steps[None]:
+        """Record a failed attempt. Return only after a `RetryAfter`, whose delay the next attempt then meets."""
+        execution, retry = self._execution, self._policy.retry
+        if isinstance(error, errors.RetryAfter):
+            yield from self._permit.hold(error)
+            fields = self._budget.after_retry_after()
+        else:
+            fields = self._budget.after_failure(runs=1)
+        is_exhausted = not retry.allows(fields["runs"])
+        raises = is_exhausted and self._policy.on_exhausted == "raise" and not errors.is_misuse(error)
+        fields["has_given_up"] = raises or is_permanent(self._policy, error)
+        fields |= yield from execution.report(self._record, error)
+        yield from execution.record(self._record, **fields)
+
+        if fields["has_given_up"]:
+            raise self._failure()
+        if errors.is_misuse(error):
+            raise execution.park("failed", error)
+        if is_exhausted:
+            raise execution.park("retries-exhausted", error)
+        if not isinstance(error, errors.RetryAfter):
+            raise execution.retry_call(self._record, retry, fields["runs"], error)
+
+    def _failure(self) -> errors.EffectFailedError:
+        """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""
+        row = self._execution.calls[call_id(self._record)]
+        if not row.record.pinned:
+            self._execution.pin(self._record, "failed", row.record.error, row.position)
+        return errors.EffectFailedError(self._call.key, row.record.error or "", is_final=True)
+
+    # The methods of `StepSupervisor`
+
+    def before_run(self) -> Steps[None]:
+        """Check that the job may still run the step, and take its limits."""
+        execution = self._execution
+        execution.check()
+        yield from execution.confirm_claim()
+        yield from self._permit.take()
+        execution.replay.unblock(self._turn)
+        if self._policy.limits or self._permit.was_delayed:
+            execution.limited_since = 0
+
+    def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit the result together with the call."""
+        result = yield from self._execution.record(self._record, write, runs=0, error=None)
+        self._is_recorded = isinstance(result, Receipt)
+        return result
+
+    def may_cancel(self) -> bool:
+        """Return whether the cancellation of the call stops its coroutine. It does not if the job is being suspended."""
+        return not self._execution.endings and not self._execution.is_stopping()

@@ -1,0 +1,250 @@
+"""Submitting operations for a handler, with a delay, labels or a parent."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from journal import _job_keys as keys, _store as store
+from journal._codec.keys import decode_key, encode_key
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import HandlerSpec
+from journal._core.jobs.model.states import combine
+from journal._core.jobs.queue import intake
+from journal._core.jobs.running.branches import Turn, call_id
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import Update
+from journal._core.log import append, tombstones
+from journal._core.log.hooks import Hooks
+from journal._core.log.schemas import Schema
+from journal._core.log.streams import read_epoch
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import to_deadline
+from journal._records import CallRecord, LabelRecord, Labels, OperationRecord, OutboxRow, SubmissionRecord
+from journal._store import Conflict, Decision, Reader, Receipt, Write
+
+Item = tuple[str, Any]
+"""A valid ID and its operation."""
+_Drafts = dict[str, append.Draft]
+
+
+class Submitter(msgspec.Struct, frozen=True):
+    """Appends operations for one handler. `schema` encodes them, and `root` is their `JobRecord.root`."""
+
+    ctx: Context
+    hooks: Hooks
+    handler: HandlerSpec
+    schema: Schema
+    root: int
+
+    def submit(self, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
+        """Append operations atomically, and return the epoch of each. See `Handler.submit_all`."""
+        epochs = yield from self._append(self._encode(items), delay)
+        return [epochs[op_id] for op_id, _ in items]
+
+    def _encode(self, items: Sequence[Item]) -> _Drafts:
+        return append.encode_operations(self.schema, self.handler.stream, items)[1]
+
+    def _append(
+        self, drafts: _Drafts, delay: Any, parent: Execution | None = None, calls: dict[str, CallRecord] | None = None
+    ) -> Steps[dict[str, int]]:
+        """Append operations, and return their epochs by ID.
+
+        If the `parent` job submits them, `calls` has the `CallRecord` for each ID, to commit with its operation.
+        """
+        not_before = self._end_of(delay)
+        labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
+        commit = _Commit(self.handler, not_before, self.root, labels, parent, calls)
+        stream = self.handler.stream
+        results = yield from append.append(
+            self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
+        )
+        return {result.op_id: result.epoch for result in results}
+
+    def outbox_entries(self, items: Sequence[Item], delay: Any) -> Steps[list[OutboxRow]]:
+        """Return the entries with which `Handler.submit_all` enqueues operations."""
+        not_before = self._end_of(delay)
+        drafts = self._encode(items)
+        (retired,) = yield Read(lambda reader: reader.get([keys.RETIRED + self.handler.name.encode()]), basis=set())
+        if retired:
+            raise _retired(self.handler)
+        return [
+            OutboxRow(
+                stream=self.handler.stream,
+                op_id=op_id,
+                actor="",
+                at=self.ctx.now(),
+                payload=payload,
+                not_before=not_before,
+                handler=self.handler.name,
+                labels=self._labels(payload),
+                root=self.root,
+            )
+            for op_id, (payload, _) in drafts.items()
+        ]
+
+    def _end_of(self, delay: Any) -> int:
+        now = self.ctx.now()
+        end = 0 if delay is None else to_deadline(delay, "delay", now)
+        return end if end > now else 0
+
+    def _labels(self, payload: bytes) -> Labels:
+        """Return a job's labels. If the function fails, a worker calls it again and parks the job."""
+        if self.handler.labels is not None:
+            with contextlib.suppress(Exception):
+                return intake.labels_of(self.handler, self.handler.schema.decode(payload))
+        return ()
+
+    def submit_children(self, execution: Execution, turn: Turn, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
+        """Act like `submit` in a job. A replay writes nothing."""
+        drafts = self._encode(items)
+        calls, replayed = yield from self.keep_to_path(execution, turn, drafts)
+        new = {op_id: draft for op_id, draft in drafts.items() if op_id not in replayed}
+        if new:
+            execution.stop_if_dry()
+            by_id = yield from self._append(new, delay, execution, calls)
+            existing = [
+                Update(calls[op_id], {"answer": (epoch,)})
+                for op_id, epoch in by_id.items()
+                if not _epoch_of(execution, calls[op_id])
+            ]
+            if existing:
+                watches = yield from self._watches(execution, by_id, calls)
+                yield from execution.record_all(existing + watches)
+        return [_epoch_of(execution, calls[op_id]) for op_id, _ in items]
+
+    def _watches(
+        self, execution: Execution, epochs: dict[str, int], calls: dict[str, CallRecord]
+    ) -> Steps[list[Update]]:
+        """Return the records that make retention keep the jobs that another caller had already submitted."""
+        names = [
+            reading.JobName(self.handler.name, op_id, epoch, self.handler.stream)
+            for op_id, epoch in epochs.items()
+            if not _epoch_of(execution, calls[op_id])
+        ]
+        rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
+        jobs = [keys.key_of(row.record) for row in rows if row is not None]
+        return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]
+
+    def before_enqueue(self, execution: Execution, turn: Turn, items: Sequence[Item]) -> Steps[None]:
+        """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""
+        calls, _ = yield from self.keep_to_path(execution, turn, self._encode(items))
+        execution.stop_if_dry()
+        unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
+        if unrecorded:
+            yield from execution.record_all(unrecorded)
+        else:
+            yield from execution.confirm_claim()
+
+    def keep_to_path(
+        self, execution: Execution, turn: Turn, drafts: _Drafts
+    ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
+        """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
+        stream = self.handler.stream
+        calls = {}
+        for op_id, (payload, _) in drafts.items():
+            key = encode_key((stream, op_id))
+            calls[op_id] = execution.new_call(turn, "submit", key, stream, value_hash=store.digest(payload))
+            # This precedes `reach`, which lets other branches submit.
+            yield from self._check_value(execution, calls[op_id], op_id, drafts[op_id])
+        replayed = set()
+        for op_id, call in calls.items():
+            if execution.replay.reach(call_id(call)) and _epoch_of(execution, call):
+                replayed.add(op_id)
+        unknown = [op_id for op_id, call in calls.items() if execution.history.record_of(call) is None]
+        if unknown and (execution.replay.required or execution.replay.skippable):
+            existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
+            new = [op_id for op_id in unknown if op_id not in existing]
+            if new:
+                yield from execution.check_path(turn, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
+        if calls:
+            last_call = list(calls.values())[-1]
+            yield from execution.take_turn(turn, last_call)
+        if len(replayed) < len(calls):
+            execution.replay.give_way(turn)
+        return calls, replayed
+
+    def _check_value(self, execution: Execution, call: CallRecord, op_id: str, draft: append.Draft) -> Steps[None]:
+        """Park the job if it has submitted another operation under this ID. A new field with a default is no change."""
+        known = execution.replay.required.get(call_id(call))
+        if known is None or known.value_hash == call.value_hash:
+            return
+        stream, submitted = self.handler.stream, execution.history.submitted
+        if stream not in submitted:
+            recorded = [row.record for row in execution.calls.copy().values()]
+            op_ids = [str(decode_key(each.key)[1]) for each in recorded if (each.kind, each.name) == ("submit", stream)]
+            submitted[stream] = yield Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
+        operation = submitted[stream].get(op_id)  # If it is missing, it may be in the outbox.
+        if operation is None or not append.is_repeat(self.schema, operation, draft):
+            raise execution.reject_changed_value(call)
+
+
+def _epoch_of(execution: Execution, call: CallRecord) -> int:
+    """Return the epoch in which a job has submitted an operation, or 0 if it has not."""
+    known = execution.history.record_of(call)
+    return known.answer[0] if known and known.answer else 0
+
+
+def _read_operations(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, OperationRecord]:
+    """Read those of some operations that exist, by ID."""
+    epoch = read_epoch(reader, stream).number
+    wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
+    found = reading.get_all(reader, wanted.values())
+    return {op_id: tombstones.operation_of(row).record for op_id, key in wanted.items() if (row := found[key])}
+
+
+def _retired(handler: HandlerSpec) -> ValueError:
+    return ValueError(f"handler {handler.name!r} is retired, so nothing would run the job; submit to another handler")
+
+
+class _Commit(msgspec.Struct, frozen=True):
+    """Adds the records of a submission to the commit of its operations."""
+
+    handler: HandlerSpec
+    not_before: int
+    root: int
+    labels: dict[str, Labels]
+    parent: Execution | None
+    calls: dict[str, CallRecord] | None
+
+    def commit(self, request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
+        retired_key = keys.RETIRED + self.handler.name.encode()
+        records = [record for number, operation in enumerate(operations) for record in self._records(operation, number)]
+        writes = [Write({retired_key: 0}, records)]
+        own = Write()
+        if self.parent is not None and self.calls is not None:
+            updates = [Update(self.calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
+            own = self.parent.build(updates)
+            writes += [own, Write(self.parent.guards())]
+        extra = combine(writes)
+        result = yield append.extended(request, extra)
+        if isinstance(result, Receipt):
+            if self.parent is not None:
+                self.parent.committed(own, result.position + len(operations) + len(records))
+            return result
+        current = dict(zip(extra.guards, result.rows[-len(extra.guards) :], strict=True))
+        if current[retired_key]:
+            raise _retired(self.handler)
+        if self.parent is not None:
+            self.parent.after_commit(current)
+            for row in filter(None, map(current.get, own.guards)):  # Another branch has submitted the same ID.
+                self.parent.remember(row)
+        return Conflict(result.rows[: -len(extra.guards)])
+
+    def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:
+        identity = (operation.stream, operation.epoch, operation.op_id)
+        records: list[SubmissionRecord | LabelRecord] = []
+        submission = SubmissionRecord(
+            *identity, at=operation.at, number=number, not_before=self.not_before, root=self.root
+        )
+        if self.parent is not None:
+            records.append(msgspec.structs.replace(submission, parent=self.parent.key, parent_id=self.parent.job.op_id))
+        elif self.not_before or self.root:
+            records.append(submission)
+        if labels := self.labels[operation.op_id]:
+            records.append(LabelRecord(self.handler.name, *identity, at=operation.at, number=number, labels=labels))
+        return records

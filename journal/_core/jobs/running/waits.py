@@ -1,0 +1,370 @@
+"""The waits of a job: for a time, for a delivered value, for another job, or for several of these. Also `App.patched`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from journal import _job_keys as keys
+from journal._codec.keys import check_name, encode_key
+from journal._codec.payloads import TypeCodec, TypeMismatchError
+from journal._core.jobs.model import reading, topics
+from journal._core.jobs.model.reading import JobName
+from journal._core.jobs.model.states import supersede
+from journal._core.jobs.queue import intake
+from journal._core.jobs.running.blocking import block
+from journal._core.jobs.running.branches import Missing, Turn, Wait, call_id
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import Update
+from journal._core.requests import Read, Steps
+from journal._core.validation import to_deadline
+from journal._limits import KEY_BYTES_MAX
+from journal._records import FINISHED, UNFINISHED, CallRecord, EventRecord, JobRecord, WaitReason
+from journal._store import Reader, Receipt, Row, Write
+from journal.errors import WaitTimeoutError, error_text
+
+FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
+"""Reads jobs, and raises `JobNotFoundError` if one does not exist."""
+
+_RENAMES_MAX: Final = 4
+"""How many executions in a row may start a new wait in place of the last one. A deployment can cause one of them."""
+
+
+class _ValueArrived(BaseException):
+    """Rejects the expiry of a wait, because a value was delivered just before."""
+
+
+def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any, option: str) -> Steps[CallRecord]:
+    """Start a named wait, and return its record, which may not be stored yet. Uses of one name are numbered."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    earlier = execution.waits.get(name)
+    if earlier in execution.replay.turns:
+        raise RuntimeError(f"two waits named {name!r} are in progress at once; give each its own name")
+    execution.waits[name] = turn
+    number = execution.count_use((kind, name))
+    key = encode_key((kind, name, number) if kind or number else name)
+    call = execution.new_call(turn, "wait", key, name)
+    known = execution.history.record_of(call)
+    if known is None and timeout is not None:  # A replay ignores the timeout, which may have become negative.
+        call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
+    yield from execution.reach(turn, call)
+    if known is None:
+        _begin_new(execution, turn, call)
+        call = _count_renames(execution, call)
+    return execution.history.record_of(call) or call
+
+
+def _begin_new(execution: Execution, turn: Turn, call: CallRecord) -> None:
+    """Start a wait that has no record, unless older code would put it in the place of one that newer code started."""
+    if turn.is_main and (bypassed := execution.replay.bypassed_wait()):
+        raise execution.diverge(f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+    execution.new_waits.add(call_id(call))
+    execution.stop_if_dry()
+
+
+def _count_renames(execution: Execution, call: CallRecord) -> CallRecord:
+    """Return the record of a new wait. Park the job if its name changes in every execution, so that it never ends."""
+    last, generation = execution.history.last_wait, execution.job.generation
+    if last is None or call_id(last) not in execution.replay.unreached:
+        return call
+    renames = last.runs + 1 if last.generation == generation else 1
+    if renames > _RENAMES_MAX:
+        error = RuntimeError(
+            f"a wait has a new name in each execution ({last.name!r}, then {call.name!r}), so it starts again each "
+            "time; use a name without random values or the current time"
+        )
+        raise execution.park("failed", error)
+    return replace(call, runs=renames, generation=generation)
+
+
+def _is_due(execution: Execution, call: CallRecord) -> bool:
+    return call.due_at is not None and call.due_at <= execution.ctx.now()
+
+
+def _block(execution: Execution, turn: Turn, call: CallRecord, reason: WaitReason, **fields: Any) -> Steps[None]:
+    """Record the wait with its deadline if it is new, and block until it may be over."""
+    if execution.history.record_of(call) is None:
+        yield from execution.record(call)
+    yield from block(execution, turn, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
+
+
+def _take_turn(execution: Execution, turn: Turn, ready_at: int | None, position: int = 0) -> Steps[None]:
+    """End the blocking of a wait that is over. Waits that are over together return in the order in which they ended."""
+    execution.replay.unblock(turn)
+    return execution.replay.take_turn(turn, (math.inf, ready_at or 0, position))
+
+
+def sleep(execution: Execution, turn: Turn, name: Any, duration: Any) -> Steps[None]:
+    """Wait until a recorded deadline has passed. See `App.sleep`."""
+    if duration is None:
+        raise TypeError("duration must be a number of seconds, a timedelta or a datetime, not None")
+    call = yield from _begin(execution, turn, name, "", duration, "duration")
+    if call.answer is not None:
+        yield from execution.take_turn(turn, call)
+        return
+    if execution.is_dry and execution.replay.required:  # Only the code after the sleep shows whether it reaches them.
+        return
+    while call.due_at is not None and not _is_due(execution, call):
+        yield from _block(execution, turn, call, "sleep")
+    yield from _take_turn(execution, turn, call.due_at)
+    # The end needs a position in the log only if replays have to order it among other branches.
+    if execution.history.record_of(call) is None or not turn.is_main:
+        yield from execution.record(call, answer=())
+
+
+def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns: Any, default: Any) -> Steps[Any]:
+    """Take the next delivered value of a name, or wait for one until the timeout. See `App.wait_for`."""
+    codec = execution.ctx.codec.of(returns, "returns")
+    call = yield from _begin(execution, turn, name, "", timeout, "timeout")
+    inbox = execution.history.inbox
+    if call.answer is not None:
+        yield from execution.take_turn(turn, call)
+        answer = call.answer
+    else:
+        answer = yield from _take_value(execution, turn, call, codec)
+    event = inbox.value_at(call.name, answer[0]) if answer else None
+    if event is None:
+        if default is ...:
+            raise WaitTimeoutError(call.name)
+        return default
+    try:
+        return codec.load(event.record.value or b"")
+    except TypeMismatchError as error:
+        problem = TypeError(f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}")
+        raise execution.park("code-changed", problem) from None
+
+
+def _take_value(execution: Execution, turn: Turn, call: CallRecord, codec: TypeCodec) -> Steps[tuple[int, ...]]:
+    """Record and return the answer of a `wait_for`."""
+    inbox = execution.history.inbox
+    while True:
+        if inbox.next_value(call.name) is None:
+            yield Read(partial(inbox.read, name=call.name))
+        if event := inbox.next_value(call.name):
+            if (yield from _fits(execution, call, event, codec)):
+                yield from _take_turn(execution, turn, event.record.at, event.position)
+                yield from execution.record(call, answer=(event.position,))
+                return (event.position,)
+        elif not _is_due(execution, call):
+            yield from _block(execution, turn, call, "event", topics=(topics.event_topic(call.name),))
+        elif (yield from _expire(execution, turn, call)):
+            return ()
+
+
+def _fits(execution: Execution, call: CallRecord, event: Row[EventRecord], codec: TypeCodec) -> Steps[bool]:
+    """Return whether a value has the type that its wait expects. If not, record it as rejected."""
+    try:
+        codec.load(event.record.value or b"")
+    except TypeMismatchError as error:
+        problem = TypeError(f"the value of event {call.name!r} cannot be read as {codec.type!r}: {error}")
+    else:
+        return True
+    rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
+    yield from execution.record_all([], rejection)
+    yield Read(partial(execution.history.inbox.read, name=call.name))
+    return False
+
+
+def _expire(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+    """Record the expiry of a wait, unless a value has arrived. A later value without an ID is then refused."""
+    yield from _take_turn(execution, turn, call.due_at)
+    used, now = execution.history.inbox.used(), execution.ctx.now()
+
+    def expiry(reader: Reader) -> Write:
+        if topics.has_changed(reader, execution.key, [topics.event_topic(call.name)], used):
+            raise _ValueArrived
+        (first,) = reader.get([keys.event_key(execution.key, call.name, None)])
+        if first is None:
+            return Write(records=[EventRecord(execution.key, call.name, now, None)])
+        return Write() if first.record.error is None else supersede(first, now, value=None, error=None)
+
+    try:
+        result = yield from execution.record_all([Update(call, {"answer": ()})], extra=expiry)
+    except _ValueArrived:
+        execution.replay.give_way(turn)
+        yield Read(partial(execution.history.inbox.read, name=call.name))
+        return False
+    return isinstance(result, Receipt)
+
+
+def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs) -> Steps[Row[JobRecord]]:
+    """Wait until another job has finished, and return it. See `Job.result`."""
+    key = encode_key(("result", name.handler, name.op_id))
+    call = execution.new_call(turn, "wait", key, f"{name.handler}/{name.op_id}")
+    yield from execution.reach(turn, call)
+    known = execution.history.record_of(call)
+    target = execution.history.results.get(call_id(call))
+    if known is not None and known.answer is not None and target is not None:
+        yield from execution.take_turn(turn, known)
+        return target
+    if known is None:
+        _begin_new(execution, turn, call)
+    if target is None:
+        (target,) = yield from find([name])
+    topic = topics.job_topic(target.record)
+    if known is None or not known.sources:
+        yield from _record_sources(execution, call, (topic,), [target])
+
+    finished = {topic: target} if target.record.status in FINISHED else {}
+    while not finished:
+        yield from block(execution, turn, Wait(reason="job", name=call.name, topics=(topic,)))
+        finished = yield Read(partial(topics.finished_jobs, topics=[topic]))
+    target = finished[topic]
+    yield from _take_turn(execution, turn, target.record.at, target.position)
+    if not turn.is_main:
+        yield from execution.record(call, answer=(0,))
+    return target
+
+
+def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
+    execution: Execution,
+    turn: Turn,
+    name: Any,
+    sources: Sequence[str | JobName],
+    timeout: Any,
+    find: FindJobs,
+    needs_all: bool,
+) -> Steps[list[int]]:
+    """Wait for all sources or for any, and return the indexes of those that count. See `App.wait_all`."""
+    call = yield from _begin(execution, turn, name, "all" if needs_all else "any", timeout, "timeout")
+    jobs = yield from find([source for source in sources if isinstance(source, JobName)])
+    remaining = iter(jobs)
+    wanted = tuple(
+        topics.job_topic(next(remaining).record)
+        if isinstance(source, JobName)
+        else topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
+        for source in sources
+    )
+    if call.answer is None:
+        old, new = set(call.sources), set(wanted)
+        if old != new and call_id(call) in execution.replay.patched_waits:
+            raise execution.diverge("wait for other messages or jobs", Missing(call, is_certain=True), call)
+        if old - new or (new - old and not needs_all):
+            execution.new_waits.add(call_id(call))
+        if call.sources != wanted:
+            yield from _record_sources(execution, call, wanted, jobs)
+        chosen = yield from _gather(execution, turn, call, wanted, needs_all)
+    else:
+        yield from execution.take_turn(turn, call)
+        chosen = {call.sources[index] for index in call.answer}
+        if not chosen <= set(wanted):
+            error = LookupError(
+                f"wait {call.name!r} was answered by a source that it no longer has; restore the source"
+            )
+            raise execution.park("code-changed", error)
+    return [index for index, topic in enumerate(wanted) if topic in chosen]
+
+
+def _gather(
+    execution: Execution, turn: Turn, call: CallRecord, wanted: tuple[bytes, ...], needs_all: bool
+) -> Steps[set[bytes]]:
+    """Wait for sources, record the answer, and return the topics in it."""
+    while True:
+        is_due = _is_due(execution, call)
+        read = Read(partial(topics.read_ready, inbox=execution.history.inbox, topics=wanted))
+        ready = yield read
+        if not needs_all and topics.event_names(ready) and len(wanted) > 1:
+            ready = yield read  # Each event is read separately, so an earlier source may have been missed.
+        missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
+        if is_due or not missing or (ready and not needs_all):
+            break
+        reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "event"
+        if needs_all:
+            first = topics.in_checking_order(missing)[0]
+            yield from _block(execution, turn, call, reason, topics=(first,), gather=call.key)
+        else:
+            yield from _block(execution, turn, call, reason, topics=tuple(missing))
+
+    chosen = sorted(ready, key=lambda topic: ready[topic].position)
+    if not needs_all:
+        del chosen[1:]
+    if chosen and not (needs_all and missing):
+        last = ready[chosen[-1]]
+        yield from _take_turn(execution, turn, last.record.at, last.position)
+    else:
+        yield from _take_turn(execution, turn, call.due_at)
+    answer = set(chosen)
+    yield from execution.record(call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer))
+    return answer
+
+
+def _record_sources(
+    execution: Execution, call: CallRecord, wanted: tuple[bytes, ...], jobs: list[Row[JobRecord]]
+) -> Steps[None]:
+    """Record what a wait is for. A `watch` keeps each job from being deleted, as its parent does for a child."""
+    yield from _check_can_finish(execution, jobs)
+    updates = {call_id(call): Update(call, {"sources": wanted})}
+    for row in jobs:
+        watch = CallRecord(execution.key, "watch", keys.key_of(row.record), row.record.handler)
+        if row.record.parent != execution.key and execution.history.record_of(watch) is None:
+            updates[call_id(watch)] = Update(watch, {})
+    yield from execution.record_all(list(updates.values()))
+    # Retention may have deleted a job before its watch was committed. The wait would then never end.
+    watched = [row.record for row in jobs if row.record.parent != execution.key]
+    if watched:
+        names = [JobName(job.handler, job.op_id, job.epoch, job.stream) for job in watched]
+        yield Read(partial(reading.require_jobs, names=names), is_long=len(names) > 1)
+
+
+def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps[None]:
+    """Park the job if it would wait for itself, or for a job that its own `ordered_by` value holds back."""
+    own = execution.job
+    later = [
+        row
+        for row in jobs
+        if row.record.handler == own.handler
+        and row.record.operation >= own.operation
+        and row.record.status in UNFINISHED
+    ]
+    for row in later:
+        if row.record.operation == own.operation:
+            raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself"))
+    if not own.order or not later:
+        return
+    payloads = yield Read(partial(reading.read_payloads, jobs=later))
+    for row, payload in zip(later, payloads, strict=True):
+        if own.order == (row.record.order or intake.try_order(execution.ctx, execution.handler, payload)):
+            error = RuntimeError(
+                f"job {own.op_id!r} would wait for job {row.record.op_id!r}, which has the same ordered_by value and "
+                "cannot start before it ends; give the jobs different values or different handlers"
+            )
+            raise execution.park("conflict", error)
+
+
+def patched(execution: Execution, turn: Turn, name: Any) -> Steps[bool]:
+    """Return whether the job first reached this point with code that has this call. See `App.patched`."""
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    call = execution.new_call(turn, "patch", encode_key(name), name)
+    is_new = yield from _decide_patch(execution, turn, call)
+    if not is_new:  # The job is not old if later code, from which the patch was removed, has started it.
+        for wait in execution.history.checked_waits:
+            execution.replay.require_wait(wait, call_id(call))
+    return is_new
+
+
+def _decide_patch(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+    name = call.name
+    yield from execution.reach(turn, call)
+    if (answer := _patch_answer(execution, call)) is not None:
+        yield from execution.take_turn(turn, call)
+        return answer
+    yield from execution.replay.catch_up(turn)
+    if (answer := _patch_answer(execution, call)) is not None:  # Another branch has asked meanwhile.
+        return answer
+    unreached = execution.replay.unreached.copy().values()
+    is_new = not any(other.kind != "patch" and not other.is_skipped for other in unreached)
+    execution.patches.setdefault(name, is_new)
+    if not execution.is_dry:
+        yield from execution.record(call, answer=(int(execution.patches[name]),), is_skipped=False)
+    return execution.patches[name]
+
+
+def _patch_answer(execution: Execution, call: CallRecord) -> bool | None:
+    known = execution.history.record_of(call)
+    if known is None or known.is_skipped or not known.answer:
+        return None
+    return bool(known.answer[0])

@@ -1,0 +1,12 @@
+"""The rules for a worker's background duties. None of them runs a handler.
+
+    timers       wakes the jobs whose deadlines have passed, or whose limits have room again
+    rescue       releases the jobs of dead workers
+    topics       wakes the jobs that wait for something that no commit announces
+    deployments  applies changed or removed limits and effects to the jobs that wait for them
+    lookups      finds the effects that a worker has to look up or resend
+
+A duty is a generator that handles a bounded batch, and returns the records that it has written. To add one, add a module
+here, and a line to `Services.listing` in `journal.app.worker.services`. That list shows everything that a worker does
+besides running jobs, and how often.
+"""

@@ -1,0 +1,86 @@
+"""Applies a deployment to the waiting jobs: changed limits, removed limits and effects, and stopped workers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container
+from functools import partial
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.limits.limits import Counts, check_counts
+from journal._core.jobs.limits.pauses import read_pauses
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
+from journal._core.jobs.model.reading import first_rows
+from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
+from journal._core.requests import Context, Read, Steps
+from journal._job_keys import Topic
+from journal._store import PAGE_RECORDS, Decision, Reader, Write, prefix_end
+
+
+def review_limits(app: AppContext) -> Steps[Changed]:
+    """Apply this app's bounds to the counts that have waiters, in case a deployment has raised them."""
+    changed: Changed = []
+    start = b""
+    while app.limits and (
+        rows := (yield Read(partial(first_rows, prefix=keys.SATURATED, limit=PAGE_RECORDS, start=start)))
+    ):
+        wanted = [row.record.count for row in rows]
+        changed += appended((yield Decision(partial(check_counts, app, wanted, app.ctx.now()))))
+        start = rows[-1].key + b"\x00"
+    return changed
+
+
+def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
+    """Wake the jobs of `handlers` that wait for a limit or a paused effect which a deployment has removed.
+
+    It counts as removed if neither this app nor any live worker declares the effect, or uses the limit.
+    """
+    held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.declared)]
+    if not held:
+        return []
+    for worker in (yield Read(lambda _: reading.read_workers(app.ctx.store))).values():
+        held = [topic for topic in held if not _is_declared(topic, worker.declared)]
+    changed: Changed = []
+    for topic in held:
+        start: bytes | None = b""
+        while start is not None:
+            receipt = yield Decision(partial(_wake_page, topic, start, handlers, app.ctx.now()))
+            changed += appended(receipt)
+            start = receipt.write.answer
+    return changed
+
+
+def _held_topics(reader: Reader) -> list[bytes]:
+    """Return the topics of the counts that have waiters, and of the paused effects."""
+    counts = [row.record.count for row in store.scan_valid(reader, keys.SATURATED, prefix_end(keys.SATURATED))]
+    effects = [row.record.name for row in read_pauses(reader) if row.record.kind == "effect"]
+    return [Topic.LIMIT + count for count in counts] + [Topic.RESUMPTION + name.encode() for name in effects]
+
+
+def _is_declared(topic: bytes, declared: Collection[str]) -> bool:
+    if topic.startswith(Topic.RESUMPTION):
+        return declares_effect(declared, topic[1:].decode())
+    name, _ = keys.split_count_key(topic[1:])
+    # A count without a name is a `RetryAfter`, which ends by itself.
+    return not name or limit_declaration(name) in declared
+
+
+def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, reader: Reader, _: object) -> Write:
+    """Return the write that wakes some waiters of a topic. Its `answer` is the start of the next page, or `None`."""
+    prefix = keys.waiters_prefix(topic)
+    rows = first_rows(reader, prefix, PAGE_RECORDS, start)
+    if rows:
+        write = combine(change(row, "wake", now) for row in rows if row.record.handler in handlers)
+        write.answer = rows[-1].key + b"\x00"
+        return write
+    counts = Counts(reader, now)
+    if topic.startswith(Topic.LIMIT):
+        (count,) = counts.load([topic[1:]])
+        count.has_waiters = bool(first_rows(reader, prefix, 1))
+    return combine(counts.writes())
+
+
+def unassign(ctx: Context, lane: bytes) -> Steps[Changed]:
+    """Let any worker claim the jobs of a lane whose worker has stopped."""
+    rows = yield Read(partial(first_rows, prefix=lane, limit=PAGE_RECORDS))
+    return appended((yield combine(supersede(row, ctx.now(), assignee=0) for row in rows)))

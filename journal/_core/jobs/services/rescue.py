@@ -1,0 +1,43 @@
+"""Releases the jobs whose worker has died, or has lost track of them."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.changes import endings
+from journal._core.jobs.model import reading
+from journal._core.jobs.model.declarations import HandlerSpec
+from journal._core.jobs.model.states import Changed, appended
+from journal._core.requests import Context, Read, Steps
+from journal._records import JobRecord
+from journal._store import prefix_end
+from recovery.retry import Retry
+
+
+def rescue(
+    ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]
+) -> Steps[Changed]:
+    """Release or park the jobs that are claimed but no longer running.
+
+    Their owner is dead or silent, or `executing` has that owner but not the position of the claim.
+    """
+    changed: Changed = []
+    alive: dict[int, bool] = {}
+    for row in (yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))):
+        job: JobRecord = row.record
+        if job.owner in executing:
+            if endings.claim_position(row) in executing[job.owner]:
+                continue
+            ending = endings.release(job)
+        elif job.handler in handlers or job.status == "cancelled":
+            if job.owner not in alive:
+                alive[job.owner] = yield reading.ask_if_alive(ctx, job.owner)
+            if alive[job.owner]:
+                continue
+            retry = handlers[job.handler].retry if job.handler in handlers else Retry()
+            ending = endings.death(job, retry, "the process died during the job")
+        else:
+            continue
+        changed += appended((yield endings.end_execution(row, ending, ctx.now())))
+    return changed

@@ -1,0 +1,87 @@
+"""Wakes the jobs whose deadlines have passed, or whose limits have room again."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+
+from journal import _job_keys as keys, _store as store
+from journal._core.jobs.changes import endings
+from journal._core.jobs.limits.limits import check_counts
+from journal._core.jobs.model import topics
+from journal._core.jobs.model.declarations import AppContext
+from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
+from journal._core.jobs.running.history import History
+from journal._core.requests import Read, Steps
+from journal._job_keys import TIMERS
+from journal._records import FINISHED, JobRecord, LimitRecord
+from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64, prefix_end
+
+
+def fire_timers(app: AppContext) -> Steps[Changed]:
+    """Act on the first timers that are due. That needs no application code, so any worker does it for all handlers."""
+    now = app.ctx.now()
+    rows = yield Read(
+        lambda reader: list(islice(store.scan_valid(reader, TIMERS, TIMERS + pack_u64(now + 1)), PAGE_RECORDS))
+    )
+    changed, writes, counts = [], [], []
+    for row in rows:
+        record = row.record
+        if isinstance(record, LimitRecord):
+            counts.append(record.count)
+        elif record.status in FINISHED:
+            changed += appended((yield Decision(partial(_release_order, row, now))))
+        elif record.gather and (record.due_at is None or record.due_at > now):
+            changed += yield from _check_sources(row, now)
+        elif record.is_behind:
+            writes.append(change(row, "wake", now))
+        else:  # The job keeps its status and its reason until it is claimed.
+            ready = {"ready_at": record.due_at, "ready_after": row.position}
+            writes.append(supersede(row, now, topics=(), gather=None, **ready))
+    if writes:
+        changed += appended((yield combine(writes)))
+    if counts:
+        changed += appended((yield Decision(partial(check_counts, app, counts, now))))
+    return changed
+
+
+def _release_order(row: Row[JobRecord], at: int, reader: Reader, _: object) -> Write:
+    released = supersede(row, at, holds_order=False, topics=(), due_at=None)
+    return combine([released, *endings.release_next(reader, row, at)])
+
+
+def _check_sources(row: Row[JobRecord], now: int) -> Steps[Changed]:
+    """Wake a job whose `wait_all` is over. Otherwise make it wait for the next source, without running its handler."""
+    topic, used = yield Read(partial(_find_missing_source, job=row.record))
+    if topic is None:
+        return appended((yield change(row, "wake", now)))
+
+    def decide(reader: Reader, _: object) -> Write:
+        if topics.has_changed(reader, keys.key_of(row.record), [topic], used):
+            return Write()  # The timer stays due.
+        return combine([supersede(row, now, topics=(topic,)), topics.watch([topic])])
+
+    return appended((yield Decision(decide)))
+
+
+def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, frozenset[int]]:
+    """Return the first source of a job's `wait_all` that is not ready, and the values that the job has used."""
+    sources = topics.in_checking_order(topics.read_sources(reader, job))
+    history = History(job)
+    if topics.event_names(sources):
+        history.read(reader)
+    for start in range(0, len(sources), PAGE_RECORDS):
+        page = sources[start : start + PAGE_RECORDS]
+        ready = topics.read_ready(reader, history.inbox, page)
+        for topic in page:
+            if topic not in ready:
+                return topic, history.inbox.used()
+    return None, frozenset()
+
+
+def next_timer(reader: Reader) -> int | None:
+    """Return the next time at which a job can continue. The mere expiry of a count's entries does not qualify."""
+    for row in store.scan_valid(reader, TIMERS, prefix_end(TIMERS)):
+        if isinstance(row.record, JobRecord) or row.record.has_waiters:
+            return int.from_bytes(row.key[1:9])
+    return None

@@ -1,1 +1,0 @@
-"""Inspecting, repairing and shrinking a journal."""

@@ -1,0 +1,7 @@
+"""What a person decides. `journal.admin` and `Journal` offer these actions.
+
+    resolution  resolves or clears an effect, and confirms a restore
+    bulk        retries or cancels all jobs that match a filter, after a preview
+
+The actions on a single job are in `journal._core.jobs.changes`, because handlers take them too.
+"""

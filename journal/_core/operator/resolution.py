@@ -1,0 +1,234 @@
+"""An operator's decisions: `resolve`, `clear_effect` and `confirm_restored`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from operator import methodcaller
+from typing import Any, Final
+
+import msgspec
+
+from journal._codec.keys import encode_key
+from journal._codec.payloads import ValueRejectedError
+from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
+from journal._core.effects.protocol import has_succeeded, running_owner
+from journal._core.effects.reading import read_events, read_late_events
+from journal._core.jobs.changes.resuming import waking_jobs
+from journal._core.jobs.model import reading
+from journal._core.log import tombstones
+from journal._core.requests import Acquire, Context, Log, Read, Steps
+from journal._core.validation import check_int, check_reason
+from journal._job_keys import JOBS
+from journal._limits import PROOF_BYTES_MAX
+from journal._records import (
+    ACCEPTED,
+    CLEARED,
+    FAILED,
+    INTENT,
+    RELEASED,
+    UNCERTAIN,
+    VIA_RESOLVE,
+    VIA_RUN,
+    EffectEntry,
+    JobRecord,
+    Phase,
+)
+from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
+from journal.errors import (
+    EffectConflictError,
+    EffectInFlightError,
+    EffectPrunedError,
+    JournalReadonlyError,
+    NotPerformed,
+    error_text,
+)
+from journal.values import Accepted, Restored, Uncertain
+
+_IS_ACCEPTED: Final = "it is accepted and cannot be resolved; clear it to run it again"
+
+
+def resolve(
+    ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: Any, *, resend: bool = False
+) -> Steps[None]:
+    """Record an operator's decision about an effect's outcome. See `Journal.resolve`."""
+    plan = _planner(ctx, key, outcome, expected_position, check_reason(reason), resend=resend)
+    if not ctx.store.owner:
+        raise JournalReadonlyError(ctx.store.location)
+    while True:
+        decision = yield from plan()
+        if isinstance((yield decision), Receipt):
+            return
+
+
+def check_resolve(ctx: Context, key: Any, outcome: Any, expected_position: Any, *, resend: bool) -> Steps[None]:
+    """Raise the error that `resolve` would raise now, and write nothing."""
+    decision = yield from _planner(ctx, key, outcome, expected_position, "", resend=resend)()
+    yield Read(lambda reader: decision.decide(reader, {}))
+
+
+def _planner(
+    ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool
+) -> Callable[[], Steps[Decision]]:
+    """Check the arguments of `resolve`, and return the function that applies its rule to the effect's current state."""
+    encoded_key = encode_key(key)
+    check_int(expected_position, "expected_position")
+    phase, fields = _event_fields(ctx, outcome)
+    if resend and phase is not FAILED:
+        raise ValueError(f"resend requires the outcome NotPerformed, not {type(outcome).__name__}")
+
+    def plan() -> Steps[Decision]:
+        state = yield Read(partial(read_state, encoded_key=encoded_key))
+        record = record_of(state)
+        if record is None:
+            raise EffectConflictError(key, "it has no record to resolve; check the key")
+        if record.position != expected_position:
+            problem = f"it has changed (now at position {record.position}, expected {expected_position}); read it again"
+            raise EffectConflictError(key, problem, record)
+        if record.phase == "accepted" and phase is not ACCEPTED:
+            raise EffectConflictError(key, _IS_ACCEPTED, record)
+        if phase is FAILED:
+            yield from _reject_in_flight(ctx, key, state)
+            yield from _reject_unended_attempt(ctx, key, state)
+        entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
+        decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
+        if phase is FAILED:
+            return Decision(partial(_unless_succeeded, key, state, decision))
+        if record.phase == "accepted":
+            return Decision(partial(_if_correctable, key, state, decision))
+        return decision
+
+    return plan
+
+
+def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+    """Replace an operator's result if a call has rejected its type, and no job can have used it."""
+    calls = list(reading.read_callers(reader, "effect", state.record.key))
+    # A pinned call replays the outcome that came before the operator's.
+    jobs = list(filter(None, reader.get([JOBS + row.record.job for row in calls if not row.record.pinned])))
+    is_rejected_by_job = any(
+        job.record.reason == "code-changed" and job.record.effect == state.record.key for job in jobs
+    )
+    is_rejected_directly = any(not row.record.job and row.record.outcome == state.position for row in calls)
+    if state.record.via is not VIA_RESOLVE or not (is_rejected_by_job or is_rejected_directly):
+        raise EffectConflictError(key, _IS_ACCEPTED, record_of(state))
+    for job in jobs:
+        if _may_have_used(reader, job, state):
+            problem = f"job {job.record.op_id!r} may have used its result; change the return annotation to accept it"
+            raise EffectConflictError(key, problem, record_of(state))
+    return decision.decide(reader, cache)
+
+
+def _may_have_used(reader: Reader, job: Row[JobRecord], state: Row) -> bool:
+    """Return whether a job is running, or has completed or recorded another call since the event `state`."""
+    if job.record.owner or (job.record.status == "completed" and job.position > state.position):
+        return True
+    calls = reading.read_calls(reader, job.record)
+    return any(row.position > state.position and row.record.key != state.record.key for row in calls)
+
+
+def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+    """Apply a decision, unless the effect's function has returned and its result was rejected or arrived late."""
+    late = [(row.record.first_at, row.record.reason) for row in read_late_events(reader, state.record.key)]
+    if has_succeeded(state.record) or (state.record.first_at, ACCEPTED.label) in late:
+        problem = "its history shows that an attempt succeeded; resolve it as accepted"
+        raise EffectConflictError(key, problem, record_of(state))
+    return decision.decide(reader, cache)
+
+
+def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
+    """Raise `EffectInFlightError` if the last attempt may still send its request, even if the effect is uncertain."""
+    intent = yield Read(partial(_unreported_intent, state=state))
+    if intent is None or 0 < intent.record.not_after <= ctx.now():
+        return
+    owner = yield Read(lambda _: ctx.store.owner_status(intent.record.owner))
+    if owner is not None and owner.is_silent:
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host, f"{intent.record.owner:016x}")
+    if owner := (yield from running_owner(ctx, intent)):
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)
+
+
+def _unreported_intent(reader: Reader, state: Row) -> Row[EffectEntry] | None:
+    """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
+    events = read_events(reader, state)
+    attempts = (row for row in events if row.record.phase in (INTENT, RELEASED) or row.record.via is VIA_RUN)
+    last = next(attempts, state)  # An effect that `recover` passed may never have been attempted.
+    late = [(row.record.owner, row.record.attempts) for row in read_late_events(reader, state.record.key)]
+    if last.record.phase is not INTENT or (last.record.owner, last.record.attempts) in late:
+        return None
+    return last
+
+
+def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
+    """Clear an effect's key, so that it can be used again. See `Journal.clear_effect`."""
+    encoded_key = encode_key(key)
+    reason = check_reason(reason)
+    while True:
+        try:
+            state = yield Read(partial(read_state, encoded_key=encoded_key))
+        except EffectPrunedError:
+            yield Decision(partial(_clear_tombstone, encoded_key, reason, ctx.now()))
+            return
+        if record_of(state) is None:
+            return
+        yield from _reject_in_flight(ctx, key, state)
+        lease = yield Acquire(row_keys(encoded_key)[0], key, wait=False)
+        if lease is None:  # A call in this process is reconciling it.
+            own = yield Read(methodcaller("owner_status", ctx.store.owner))
+            raise EffectInFlightError(key, own.pid, record_of(state))
+        try:
+            entry = follow(state, CLEARED, ctx.now(), reason=reason)
+            if isinstance((yield waking_jobs(advance(state, [entry]), entry)), Receipt):
+                return
+        finally:
+            lease.release()
+
+
+def restored() -> Steps[Restored | None]:
+    """Return the unconfirmed restore, if there is one. See `Journal.restored`."""
+    row = yield Read(read_restored)
+    return None if row is None else Restored(row.incarnation, row.head, row.at, row.confirmed_at or None)
+
+
+def confirm_restored(ctx: Context, incarnation: str | None = None) -> Steps[bool]:
+    """Allow new effects again after a restore, and return whether there was one. See `Admin.confirm_restored`."""
+    now = max(ctx.now(), 1)
+
+    def confirm(reader: Reader, _: Any = None) -> Write:
+        row = read_restored(reader)
+        if row is None or row.confirmed_at or incarnation not in (None, row.incarnation):
+            return Write()
+        confirmed = msgspec.structs.replace(row, confirmed_at=now, confirmed_head=reader.head())
+        return Write(rows=[(RESTORED_KEY, encode(confirmed))], answer=row)
+
+    if (yield Read(confirm)).answer and (row := (yield Decision(confirm)).write.answer):
+        yield Log("info", "journal_confirmed", {"incarnation": row.incarnation, "head": row.head})
+        return True
+    return False
+
+
+def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
+    if owner := (yield from running_owner(ctx, state)):
+        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)
+
+
+def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
+    write = Write()
+    for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):  # Another process may have cleared it.
+        guarantee: Any = tombstones.key_of(row).guarantee
+        write = tombstones.remove_key(row, now)
+        write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, guarantee, 0, reason=reason), *write.records]
+    return write
+
+
+def _event_fields(ctx: Context, outcome: Any) -> tuple[Phase, dict[str, Any]]:
+    if isinstance(outcome, Accepted):
+        try:
+            return ACCEPTED, {"proof": ctx.codec.json.dump(outcome.proof, PROOF_BYTES_MAX)[0]}
+        except ValueRejectedError as error:
+            raise TypeError(f"the proof must be plain JSON: {error}") from error
+    if isinstance(outcome, Uncertain):
+        return UNCERTAIN, {}
+    if isinstance(outcome, NotPerformed):
+        return FAILED, {"error": error_text(outcome, ctx.redact)}
+    raise TypeError(f"outcome must be Accepted(proof), Uncertain() or NotPerformed(why), not {type(outcome).__name__}")

@@ -1,0 +1,9 @@
+"""Deleting old records, and erasing content. Nothing here may let an effect or a job run again by accident.
+
+retention   finds the jobs and direct calls that have expired, a batch at a time
+expiry      decides what goes with each of them, and which tombstones they leave
+deletion    builds the write that deletes a batch
+pruning     replaces old effects and steps with tombstones
+compaction  drops the old operations of a stream
+erasure     removes content on request, and keeps the IDs and keys
+"""

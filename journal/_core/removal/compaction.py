@@ -1,0 +1,256 @@
+"""Removing old data: `compact` and `reset`.
+
+A compaction takes effect when its record is committed. The payloads are then dropped in bounded transactions. A row in
+`DELETIONS` tracks the progress, so that the next `compact` in any process resumes after a crash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, Final, NoReturn
+
+import msgspec
+from msgspec.structs import replace
+
+from journal import _records, _store
+from journal._codec.keys import decode_key, encode_key
+from journal._core.effects.ledger import is_permanent, scan_phases
+from journal._core.effects.reading import effect_key_of
+from journal._core.jobs.model import reading as job_reading
+from journal._core.log import tombstones
+from journal._core.log.cursors import cursor_key, read_cursors
+from journal._core.log.hooks import Hooks, State
+from journal._core.log.schemas import Schema, decode_envelope
+from journal._core.log.snapshots import Projector, read_snapshot
+from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
+from journal._core.requests import Callback, Context, Read, Steps
+from journal._core.validation import check_bool, check_int, check_iterable, check_stream
+from journal._limits import PROOF_BYTES_MAX
+from journal.errors import CorruptRecordError, InvalidCompactionError, JournalFullError
+from journal.values import Cursor
+
+# Limits per transaction. They bound how long other writers wait, and the free space that the transaction needs.
+DROP_RECORDS_MAX: Final = 1_024
+
+
+def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
+    ctx: Context, hooks: Hooks, stream: Any, through: Any, past_cursors: Any, past_effects: Any, past_state: Any
+) -> Steps[Cursor]:
+    """Drop a stream's operations through a position, and return its last compacted position."""
+    stream = check_stream(stream)
+    check_bool(past_state, "past_state")
+    compaction = _Compaction(
+        hooks,
+        stream,
+        check_int(through, "through"),
+        {cursor_key(name) for name in check_iterable(past_cursors, "past_cursors")},
+        {encode_key(key) for key in check_iterable(past_effects, "past_effects")},
+        past_state,
+    )
+    for row in (yield Read(lambda reader: list(_store.scan_all(reader, _store.DELETIONS)))):
+        yield from _drop_payloads(hooks.schema, row.key[1:].decode(errors="replace"))
+    state = None
+    if hooks.reducer is not None:
+        epoch, last = yield Read(compaction.locate)
+        if last > epoch.start and not epoch.is_state_erased:
+            state = yield from Projector(hooks, stream).catch_up()
+    yield Read(partial(job_reading.check_not_awaited, stream=stream, through=compaction.through), is_long=True)
+    yield _store.Decision(partial(compaction.decide, ctx.now(), state))
+    yield from _drop_payloads(hooks.schema, stream)
+    return Cursor((yield Read(partial(read_floor, stream=stream))))
+
+
+class _Compaction(msgspec.Struct, frozen=True):
+    hooks: Hooks
+    stream: str
+    through: int
+    past_cursors: set[bytes]
+    past_effects: set[bytes]
+    past_state: bool
+
+    def locate(self, reader: _store.Reader) -> tuple[Epoch, int]:
+        """Return the stream's epoch, and the position of the last operation to drop or 0."""
+        epoch, sequence = read_stream(reader, self.stream)
+        if self.through and (epoch, sequence) == (FIRST_EPOCH, 0):
+            raise InvalidCompactionError(self.stream, "it does not exist; pass a name from streams()")
+        head = reader.head()
+        if not 0 <= self.through <= head:
+            reason = f"position {self.through} is outside the log; pass a position from 0 to {head}"
+            raise InvalidCompactionError(self.stream, reason)
+        last = reader.last_operation(self.stream, self.through)
+        return epoch, last if last > epoch.floor else 0
+
+    def decide(self, at: int, state: State | None, reader: _store.Reader, _: object) -> _store.Write:
+        """Return the write that compacts the stream. `state` includes every operation that is dropped."""
+        epoch, last = self.locate(reader)
+        if not last:
+            return _store.Write(space_class=_store.SpaceClass.CLEANUP)
+        passed = list(self._passed_rows(reader))
+        rows: list[tuple[bytes, bytes | None]] = [(row.key, None) for _, row in passed]
+        floor = last if last > epoch.start else 0
+        if floor:  # operations of earlier epochs cannot be read, so nothing depends on them
+            job_reading.check_finished(reader, self.stream, last)
+            self._check_cursors(reader, last)
+            self._check_effects(reader, epoch, passed)
+            self._check_state(reader, epoch, last)
+            if state is not None and not epoch.is_state_erased:
+                rows.append(Projector(self.hooks, self.stream).snapshot_row(state, None))
+        left = _read_deletion(reader, self.stream) or _records.DeletionRow(epoch.floor, 0)
+        rows.append(
+            (
+                _store.DELETIONS + self.stream.encode(),
+                _store.encode(replace(left, through=max(left.through, self.through))),
+            )
+        )
+        record = _records.CompactionRecord(
+            self.stream, epoch.number, at, epoch.position, epoch.start, floor, self.through, epoch.is_state_erased
+        )
+        fits_reserve = state is None or len(state.json) <= PROOF_BYTES_MAX
+        return _store.Write(
+            {}, [record], rows, _store.SpaceClass.CLEANUP if fits_reserve else _store.SpaceClass.NEW_WORK
+        )
+
+    def _passed_rows(self, reader: _store.Reader) -> Iterator[tuple[int, _store.Row[None]]]:
+        for row in _store.scan_all(reader, _store.PASSED):
+            if row.problem is not None:
+                raise CorruptRecordError(None, row.problem)
+            if self._drops(reader, position := int.from_bytes(row.key[1:9])):
+                yield position, row
+
+    def _drops(self, reader: _store.Reader, position: int) -> bool:
+        return position <= self.through and reader.last_operation(self.stream, position) == position
+
+    def _check_cursors(self, reader: _store.Reader, last: int) -> None:
+        for saved in read_cursors(reader):
+            if saved.name.startswith(job_reading.CURSOR_PREFIX):  # It may lag behind jobs that have finished.
+                continue
+            is_behind = saved.stream in (None, self.stream) and saved.cursor < last
+            if is_behind and cursor_key(saved.name) not in self.past_cursors:
+                reason = (
+                    f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; advance or delete it"
+                )
+                self._reject(reader, reason, saved.cursor, f"past_cursors=[{saved.name!r}]", cursor=saved.name)
+
+    def _check_effects(self, reader: _store.Reader, epoch: Epoch, passed: list[tuple[int, _store.Row[None]]]) -> None:
+        links = list(self._unsettled_effects(reader, epoch))
+        links += [(position, row.value, "was passed; recover the operation again") for position, row in passed]
+        for position, encoded_key, problem in sorted(links):
+            is_readable = position > max(epoch.start, epoch.floor)
+            if is_readable and encoded_key not in self.past_effects and self._drops(reader, position):
+                key = decode_key(encoded_key)
+                reason = f"effect {key!r} of the operation at position {position} {problem}"
+                self._reject(reader, reason, position - 1, f"past_effects=[{key!r}]", key=key)
+
+    def _unsettled_effects(self, reader: _store.Reader, epoch: Epoch) -> Iterator[tuple[int, bytes, str]]:
+        """Yield `(operation position, encoded key, error text)` for each effect that may prevent a compaction."""
+        for row in scan_phases(reader, _records.INTENT, _records.FAILED, _records.UNCERTAIN):
+            encoded_key = effect_key_of(row)
+            if encoded_key in self.past_effects:
+                continue
+            problem = "is unfinished; recover, resolve or clear it"
+            if row.problem is None:
+                entry = row.record
+                if entry.phase is _records.UNCERTAIN:
+                    if entry.via is _records.VIA_RESOLVE:
+                        continue
+                    problem = "is uncertain; resolve it"
+                if is_permanent(entry):
+                    continue
+                yield entry.operation, encoded_key, problem
+            match decode_key(encoded_key) if encoded_key else None:
+                case (str(stream), int(number), str(op_id), *_):  # from `Committed.effect_key`
+                    if (stream, number) == (self.stream, epoch.number):
+                        (operation,) = reader.get([_store.identity_key(stream, number, op_id)])
+                        yield operation.position if operation else 0, encoded_key, problem
+                case key if row.problem is not None:  # it may belong to any operation
+                    raise CorruptRecordError(row.position or None, row.problem, key)
+
+    def _check_state(self, reader: _store.Reader, epoch: Epoch, last: int) -> None:
+        """Reject the compaction if another handle's reducer could no longer compute its state."""
+        snapshot, reducer = read_snapshot(reader, self.stream, epoch), self.hooks.reducer
+        if snapshot is None or self.past_state:
+            return
+        if (reducer or snapshot).version < snapshot.highest_version:
+            reason = f"version {snapshot.highest_version} of the reducer would lose its state; use that version"
+            self._reject(reader, reason, 0, "past_state=True")
+        if reducer is None and snapshot.position < last:
+            reason = f"its state has no snapshot through position {last}; open the journal with state="
+            self._reject(reader, reason, snapshot.position, "past_state=True")
+        if reducer is not None and not Projector(self.hooks, self.stream).may_replace(snapshot, epoch):
+            reason = (
+                f"a different reducer (version {snapshot.version}) would lose its state; use that reducer, "
+                "use Reducer(upgrade=...) with a higher version"
+            )
+            self._reject(reader, reason, 0, "past_state=True")
+
+    def _reject(self, reader: _store.Reader, reason: str, allowed: int, override: str, **attributes: Any) -> NoReturn:
+        if reader.last_operation(self.stream, allowed) > read_floor(reader, self.stream):
+            reason += f", compact through {allowed} at most"
+        raise InvalidCompactionError(self.stream, f"{reason}, or pass {override}", **attributes)
+
+
+def _read_deletion(reader: _store.Reader, stream: str) -> _records.DeletionRow | None:
+    (row,) = reader.get([_store.DELETIONS + stream.encode()])
+    return None if row is None else _store.decode_row(row, _records.DeletionRow)
+
+
+def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
+    """Replace the payloads of a stream's compacted operations with fingerprints, a batch per transaction."""
+
+    def strip(rows: list[_store.Row[_records.OperationRecord]]) -> list[tuple[int, _records.LogRecord]]:
+        return [
+            (row.position, replace(row.record, payload=b"", fingerprint=schema.stored_fingerprint(row.record.payload)))
+            for row in rows
+        ]
+
+    def decide(
+        left: _records.DeletionRow, reached: int, rewrites: Any, reader: _store.Reader, _: object
+    ) -> _store.Write:
+        if _read_deletion(reader, stream) != left:  # a concurrent compaction came first
+            return _store.Write(space_class=_store.SpaceClass.CLEANUP)
+        value = _store.encode(replace(left, after=reached)) if reached < left.through else None
+        return _store.Write({}, (), [(_store.DELETIONS + stream.encode(), value)], _store.SpaceClass.CLEANUP, rewrites)
+
+    count = DROP_RECORDS_MAX
+    while left := (yield Read(partial(_read_deletion, stream=stream))):
+        rows, reached = yield Read(partial(_read_droppable, stream, left, count), is_long=True)
+        rewrites = yield Callback(strip, (rows,))
+        try:
+            yield _store.Decision(partial(decide, left, reached, rewrites))
+        except JournalFullError:  # a transaction needs new pages before it frees the old ones
+            if count == 1:
+                raise
+            count = max(1, count // 8)
+
+
+def _read_droppable(
+    stream: str, left: _records.DeletionRow, count: int, reader: _store.Reader
+) -> tuple[list[_store.Row[_records.OperationRecord]], int]:
+    """Read up to `count` operations in the range `left`. Return `(rows that have a payload, last position read)`."""
+    epoch = read_epoch(reader, stream)
+    if left.through > max(epoch.start, epoch.floor):
+        raise CorruptRecordError(None, f"a pending deletion through {left.through} is above the floor", stream=stream)
+    page = reader.read_operations(stream, left.after, count)
+    envelopes = [envelope for envelope in map(decode_envelope, page.operations) if envelope.position <= left.through]
+    rows = reader.get([_store.identity_key(stream, envelope.epoch, envelope.op_id) for envelope in envelopes])
+    operations = map(tombstones.operation_of, filter(None, rows))
+    # Retention may just have deleted an operation, and its ID may already be in use again.
+    droppable = [row for row in operations if row.record.payload and row.position <= left.through]
+    return droppable, left.through if page.is_last else page.through
+
+
+def reset(ctx: Context, stream: Any) -> Steps[int]:
+    """Start a new epoch of a stream, unless it is unknown. Return the current epoch."""
+    stream, at = check_stream(stream), ctx.now()
+
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        epoch, sequence = read_stream(reader, stream)
+        if (epoch, sequence) == (FIRST_EPOCH, 0):
+            return _store.Write(answer=epoch.number)
+        job_reading.check_finished(reader, stream, reader.head())
+        record = _records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
+        return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
+
+    yield Read(lambda reader: job_reading.check_not_awaited(reader, stream, reader.head()), is_long=True)
+    return int((yield _store.Decision(decide)).write.answer)

@@ -1,0 +1,305 @@
+"""Removing content on request.
+
+Records are rewritten in place without their content. Keys, phases and fingerprints stay, so erasure never lets anything
+run again. One write erases an operation together with the jobs of all its handlers. It is planned without the writer
+lock, and planned again if one of the affected rows changes before the commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from journal._codec.keys import decode_key, encode_key
+from journal._codec.payloads import decode_json
+from journal._core.effects.ledger import is_open
+from journal._core.jobs.changes import resuming
+from journal._core.jobs.model import reading as job_reading
+from journal._core.jobs.model.states import combine, supersede
+from journal._core.log import outbox
+from journal._core.log.cursors import read_cursors
+from journal._core.log.reading import envelopes
+from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
+from journal._core.reports import details
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_stream
+from journal._job_keys import CALLERS, CALLS, EVENTS, JOBS, NESTED_CALLS, OUTER_CALLS, callee_key, labels_key
+from journal._records import (
+    CLEARED,
+    CONTENT_FIELDS,
+    ERASED,
+    ERASED_PREFIX,
+    LATE,
+    UNCERTAIN,
+    VIA_RESOLVE,
+    CompactionRecord,
+    EffectEntry,
+    JobRecord,
+    LabelRecord,
+    OperationRecord,
+    is_erased,
+)
+from journal._store import (
+    REFUSED,
+    SNAPSHOTS,
+    UNRESOLVED,
+    Conflict,
+    Decision,
+    Reader,
+    Row,
+    Write,
+    checked,
+    index_keys,
+    pack_u64,
+    scan_all,
+)
+from journal.errors import (
+    EffectConflictError,
+    InvalidCompactionError,
+    JobConflictError,
+)
+
+_BATCH_OPERATIONS: Final = 32
+"""Operations per write. This bounds how long other writers wait."""
+
+
+def erase_job(ctx: Context, find: job_reading.Find, actor: str, note: str) -> Steps[int]:
+    """Erase a finished job's content, and return the number of records erased. See `Admin.erase`."""
+    found: JobRecord = (yield Read(find, is_long=True)).record
+    stream = found.stream
+    linked = yield Read(partial(details.linked_outcomes, stream=stream), is_long=True)
+
+    def build(plan: _Plan) -> None:
+        job = find(plan.reader).record
+        if plan.has_state(stream):
+            problem = f"its operation is part of the state of stream {stream!r}; erase the whole stream"
+            raise JobConflictError(job.handler, job.op_id, problem)
+        plan.add_operations([job.operation], linked)
+
+    count = yield from _apply(_Plan(ctx, actor, note), build)
+    return count + (yield from _drop_refused(stream, found.op_id))
+
+
+def erase_effect(ctx: Context, key: Any) -> Steps[int]:
+    """Erase an effect's content, and return the number of records erased. See `Admin.erase_effect`."""
+    encoded_key = encode_key(key)
+
+    def build(plan: _Plan) -> None:
+        for kind in ("effect", "step"):
+            plan.add_callee(kind, encoded_key)
+        if not plan.rows:
+            raise EffectConflictError(key, "it has no record to erase; check the key")
+
+    return (yield from _apply(_Plan(ctx), build))
+
+
+def erase_stream(ctx: Context, stream: Any, actor: str, note: str) -> Steps[int]:
+    """Erase a stream's content, and return the number of records erased. See `Admin.erase_stream`."""
+    if (yield Read(partial(read_stream, stream=check_stream(stream)))) == (FIRST_EPOCH, 0):
+        raise ValueError(f"unknown stream {stream!r}; pass a name from streams()")
+    positions = yield Read(lambda reader: [each.position for each in envelopes(reader, stream, 0)], True)
+    linked = yield Read(partial(details.linked_outcomes, stream=stream), is_long=True)
+    batches = [
+        partial(_Plan.add_operations, positions=positions[start : start + _BATCH_OPERATIONS], linked=linked)
+        for start in range(0, len(positions), _BATCH_OPERATIONS)
+    ]
+    plan, at = _Plan(ctx, actor, note), ctx.now()
+    for build in batches:  # Find any obstacle before the first change.
+        yield Read(partial(plan.make, build), is_long=True)
+
+    def drop_state(reader: Reader, _: object) -> Write:
+        if not reader.get([SNAPSHOTS + stream.encode()])[0]:
+            return Write()
+        epoch = read_epoch(reader, stream)
+        fields = (epoch.number, at, epoch.position, epoch.start, epoch.last_dropped, epoch.floor)
+        return Write(
+            {}, [CompactionRecord(stream, *fields, is_state_erased=True)], [(SNAPSHOTS + stream.encode(), None)]
+        )
+
+    yield Decision(drop_state)
+    count = yield from _drop_refused(stream, None)
+    for build in batches:
+        count += yield from _apply(plan, build)
+    return count
+
+
+def erased_operation(ctx: Context, operation: OperationRecord) -> OperationRecord:
+    """Return an operation with a fingerprint in place of its payload."""
+    if not operation.payload:
+        return operation
+    fingerprint = ctx.codec.fingerprint(decode_json(operation.payload))
+    return replace(operation, payload=b"", fingerprint=ERASED_PREFIX + fingerprint)
+
+
+def _drop_refused(stream: str, op_id: str | None) -> Steps[int]:
+    """Delete a stream's refused outbox entries, limited to `op_id` if it is given. Return the number deleted."""
+    entries = yield Read(lambda reader: {row.key: outbox.entry_of(row) for row in scan_all(reader, REFUSED)})
+    rows = [(key, None) for key, entry in entries.items() if entry.stream == stream and op_id in (None, entry.op_id)]
+    yield Write(rows=rows)
+    return len(rows)
+
+
+def _apply(plan: _Plan, build: Callable[[_Plan], None]) -> Steps[int]:
+    while True:
+        write = yield Read(partial(plan.make, build), is_long=True)
+        if not (write.records or write.rewrites) or not isinstance((yield write), Conflict):
+            return len(write.rewrites)
+
+
+class _Plan:
+    """Collects the records to erase, and builds the write that erases them."""
+
+    def __init__(self, ctx: Context, actor: str | None = None, note: str | None = None) -> None:
+        self.reader: Reader = ctx.store
+        self.rows: dict[int, Row] = {}
+        self._callees: set[tuple[str, bytes]] = set()
+        self._outers: set[bytes] = set()
+        self._ctx = ctx
+        self._signature = {"actor": actor, "note": note}
+
+    def make(self, build: Callable[[_Plan], None], reader: Reader) -> Write:
+        """Call `build(self)` to collect records from `reader`, and return the write that erases their content."""
+        self.reader, self.rows = reader, {}
+        self._callees.clear()
+        self._outers.clear()
+        build(self)
+        writes, rewrites, at = [], [], self._ctx.now()
+        for position, row in sorted(self.rows.items()):
+            record = self._without_content(row.record)
+            if record != row.record:
+                rewrites.append((position, record))
+            if row.key:
+                writes.append(Write({row.key: position}))
+            if isinstance(record, LabelRecord):
+                writes.append(Write(rows=[(key, None) for key in index_keys(row.record)[1:]]))
+            elif row.key.startswith(JOBS) and not is_erased(row.record):
+                blanks = {"result": ERASED, "reason": "erased", "error": None, "traceback": None, "labels": ()}
+                writes.append(supersede(row, at, **blanks, **self._signature))
+            elif row.key and getattr(record, "kind", None) == "effect" and record.due_at is not None:
+                # A worker may hold the old version, and would copy its arguments.
+                writes.append(supersede(replace(row, record=record), at, due_at=None))
+        return replace(combine(writes), rewrites=rewrites)
+
+    def has_state(self, stream: str) -> bool:
+        """Return whether a reducer depends on a stream's operations."""
+        return bool(self.reader.get([SNAPSHOTS + stream.encode()])[0])
+
+    def add_operations(self, positions: list[int], linked: dict[int, list[tuple[str, bytes]]]) -> None:
+        """Add operations with their jobs, events, effects and steps. `linked` is the result of `linked_outcomes`."""
+        for position in positions:
+            (operation,) = checked(self.reader.read_log(position - 1, 1))
+            if not isinstance(operation.record, OperationRecord):  # Retention has just deleted it.
+                continue
+            self._check_consumers(position, operation.record)
+            self._add(operation)
+            for table in (JOBS, EVENTS, CALLS):
+                for row in checked(scan_all(self.reader, table + pack_u64(position))):
+                    self._add(row)
+                    if table == JOBS:
+                        self._check_job(row.record)
+                        self._add_labels(row.record)
+                    elif table == CALLS and row.record.kind in ("effect", "step"):
+                        self.add_callee(row.record.kind, row.record.key)
+            for kind, key in linked.get(position, ()):
+                self.add_callee(kind, key)
+
+    def add_callee(self, kind: str, key: bytes) -> None:
+        """Add an effect or step, and those that it has called at any depth."""
+        pending = [(kind, key)]
+        while pending:
+            callee = pending.pop()
+            if callee not in self._callees:
+                self._callees.add(callee)
+                self._add_records(*callee)
+                links = checked(scan_all(self.reader, NESTED_CALLS + callee_key(*callee)))
+                pending += [(link.record.kind, link.record.key) for link in links]
+
+    def _add_records(self, kind: str, key: bytes) -> None:
+        """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
+        outcomes = details.read_outcomes(self.reader, kind, key)
+        state = outcomes[0] if outcomes and kind == "effect" else None
+        calls = list(job_reading.read_callers(self.reader, kind, key))
+        self._check_effect(state, calls)
+        for call in [*calls, *self._outer_calls(callee_key(kind, key))]:
+            if job := self._job_of(call):
+                self._check_job(job.record, f"{kind} {decode_key(key)!r}")
+        for call in calls:
+            self._add(call)
+        self.rows |= {row.position: row for row in outcomes}
+
+    def _outer_calls(self, callee: bytes) -> Iterator[Row]:
+        """Yield the calls that enclose an effect or step at any depth. Each is yielded only once per plan."""
+        pending = [callee]
+        while pending:
+            links = checked(scan_all(self.reader, OUTER_CALLS + pending.pop()))
+            for outer in {link.record.outer for link in links} - self._outers:
+                self._outers.add(outer)
+                pending.append(outer)
+                yield from checked(scan_all(self.reader, CALLERS + outer))
+
+    def _add(self, row: Row) -> None:
+        self.rows |= {version.position: version for version in details.read_versions(self.reader, row)}
+
+    def _add_labels(self, job: JobRecord) -> None:
+        for row in filter(None, self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)])):
+            self._add(row)
+
+    def _job_of(self, call: Row) -> Row | None:
+        return self.reader.get([JOBS + call.record.job])[0]
+
+    def _check_job(self, job: JobRecord, content: str = "the content") -> None:
+        if job_reading.is_active(job):
+            raise JobConflictError(job.handler, job.op_id, f"it still needs {content}; let it finish or cancel it")
+        if not is_erased(job) and (waiter := job_reading.find_unfinished_waiter(self.reader, job)):
+            problem = f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read its result; let that finish"
+            raise JobConflictError(job.handler, job.op_id, problem)
+
+    def _check_consumers(self, position: int, operation: OperationRecord) -> None:
+        """Raise if a handler or the user of a saved cursor still has to process the operation at `position`."""
+        stream = operation.stream
+        if not operation.payload or operation.epoch < read_epoch(self.reader, stream).number:
+            return
+        for saved in read_cursors(self.reader):
+            if saved.stream in (None, stream) and saved.cursor < position:
+                if not saved.name.startswith(job_reading.CURSOR_PREFIX):
+                    problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
+                    raise InvalidCompactionError(stream, problem, saved.name)
+                handler = saved.name.removeprefix(job_reading.CURSOR_PREFIX)
+                names = [job_reading.JobName(handler, operation.op_id)]
+                for job in filter(None, job_reading.find_jobs(self.reader, names)):
+                    self._check_job(job.record)
+
+    def _check_effect(self, state: Row | None, calls: list[Row]) -> None:
+        if state is None:
+            return
+        is_needed = is_open(state) or any(resuming.is_resend_due(call.record, state) for call in calls)
+        if not is_needed and index_keys(state.record)[-1].startswith(UNRESOLVED):
+            is_needed = state.record.phase is not UNCERTAIN and details.is_stalled(self.reader, state)
+        if is_needed:
+            problem = "it is unfinished; let it finish, or find it with `journal effects` and use `journal resolve`"
+            raise EffectConflictError(decode_key(state.record.key), problem)
+
+    def _without_content(self, record: Any) -> Any:
+        """Return a copy of a record with its content erased.
+
+        A record with nothing to erase stays unchanged, because `verify` skips the digest of one marked as erased.
+        """
+        if isinstance(record, OperationRecord):
+            return erased_operation(self._ctx, record)
+        if isinstance(record, LabelRecord):
+            return replace(record, labels=())
+        content = CONTENT_FIELDS[type(record)]
+        texts = ["error", "traceback"] if is_erased(record) else ["error", "traceback", "note", "divergence"]
+        is_decision = isinstance(record, EffectEntry) and (record.via is VIA_RESOLVE or record.phase is CLEARED)
+        is_decision = is_decision and record.phase is not LATE  # The reason of a late event is its outcome.
+        if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):
+            texts.append("reason")
+        blanks: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}
+        if getattr(record, "labels", ()):
+            blanks["labels"] = ()
+        if blanks or getattr(record, content) not in (None, b"null"):
+            blanks[content] = ERASED
+        return replace(record, **blanks)

@@ -1,0 +1,410 @@
+"""Which records of finished jobs and direct calls may be deleted, and which tombstones they leave.
+
+A job goes with its calls, events and labels. An effect or step goes with its last call, and an operation with its last
+job. If the operation has to stay, each deleted job leaves a *marker*: a `JobRecord` with `is_expired` and no content, so
+that the operation does not look like a new job.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator
+from itertools import chain
+from typing import Any
+
+import msgspec
+
+from journal import _job_keys as keys, _records as records, _store as store
+from journal._codec.keys import decode_key, encode_key
+from journal._core.effects import ledger
+from journal._core.jobs.changes import resuming
+from journal._core.jobs.model import reading
+from journal._core.log.cursors import read_cursors
+from journal._core.log.streams import Epoch, epoch_of
+from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError
+from journal._core.removal.erasure import erased_operation
+from journal._core.requests import Context
+from journal._job_keys import CALLERS, CALLS, EVENTS, JOBS, callee_key, key_of
+from journal._records import CallRecord, EffectEntry, ExpiredId, ExpiredKey, JobRecord, OperationRecord
+from journal._store import TIME_MAX, Reader, Row, pack_u64
+
+Job = Row[JobRecord]
+Call = Row[CallRecord]
+
+
+class Scope(msgspec.Struct):
+    """What the batches of one pass share.
+
+    Attributes:
+        handlers: The names of the app's handlers. The jobs of another saved handler may belong to another app.
+        callees: The names of its effects and steps.
+        has_reducer: Whether the app has a reducer.
+        cutoff: Whatever finished by this time has expired.
+        forget_cutoff: Whatever finished by this time needs no tombstone.
+        unsettled: The result of `_read_unsettled`, once it was needed.
+    """
+
+    ctx: Context
+    handlers: Container[str]
+    callees: Container[str]
+    has_reducer: bool
+    cutoff: int
+    forget_cutoff: int
+    unsettled: dict[object, set[bytes]] | None = None
+
+
+class _Stream(msgspec.Struct, frozen=True):
+    """A stream's epoch, its last position, and the position through which no saved cursor or reducer needs it."""
+
+    epoch: Epoch
+    last: int
+    consumed: int
+
+
+class Expiry:
+    """Adds one batch to a `Deletion`.
+
+    Each public method takes scanned rows. It returns the key at which the scan continues, or `None` for the next one.
+    """
+
+    def __init__(self, scope: Scope, deletion: Deletion) -> None:
+        self._scope = scope
+        self._deletion = deletion
+        self._handlers: dict[str, records.HandlerRow] = {}
+        self._deleted_effects: set[bytes] = set()
+
+    def expire_jobs(self, rows: list[Job]) -> bytes | None:
+        """Delete the jobs of some rows of `FINISH_TIMES`, apart from those that are still needed."""
+        deletion = self._deletion
+        self._handlers = reading.read_handlers(deletion.reader)
+        jobs = self._without_awaited(
+            [row for row in rows if self._is_own(row.record) and not reading.is_active(row.record)]
+        )
+        deletion.read(prefixes=[table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS)])
+        calls = {row.position: deletion.rows(CALLS + key_of(row.record)) for row in jobs}
+        self._read_callees(chain(*calls.values()))
+
+        expired, deleted_calls, resume_at = [], [], None
+        for row in jobs:
+            job, own_calls = row.record, calls[row.position]
+            if any(self._is_needed(call.record, job) for call in own_calls):
+                continue
+            events = deletion.rows(EVENTS + key_of(job))
+            for event in events:
+                deletion.delete(event)
+            finished_at = max([job.at, *(self._changed_at(call.record) for call in own_calls)])
+            deleted_calls += [(call, job.at) for call in own_calls]
+            if max(len(own_calls), len(events)) >= ROWS_PER_PREFIX_MAX:
+                resume_at = resume_at or row.key
+            else:
+                deletion.delete(row)
+                expired.append(_marker(job, finished_at))
+        self._delete_calls(deleted_calls)
+        self._delete_operations(expired, {job.operation for job in expired}, self._read_streams(expired))
+        return resume_at
+
+    def expire_direct_calls(self, rows: list[Call]) -> None:
+        """Delete the calls of some rows of `DIRECT_CALLS`, apart from those that are still needed."""
+        calls = [row for row in rows if row.record.name in self._scope.callees]
+        self._read_callees(calls)
+        self._delete_calls([(row, row.record.at) for row in calls if not self._is_needed(row.record, None)])
+
+    def expire_operations(self, rows: list[Job]) -> bytes | None:
+        """Delete the operations of some rows of `MARKERS`, if they are no longer needed."""
+        self._handlers = reading.read_handlers(self._deletion.reader)
+        markers = [row.record for row in rows]
+        streams = self._read_streams(markers)
+        consumed = {job.operation for job in markers if job.operation <= streams[job.stream].consumed}
+        self._delete_operations([], consumed, streams)
+        if markers[-1].operation in consumed:
+            return None
+        return store.prefix_end(keys.MARKERS + keys.name_key(markers[-1].stream))
+
+    # Jobs
+
+    def _is_own(self, job: JobRecord) -> bool:
+        return job.handler in self._scope.handlers or job.handler not in self._handlers
+
+    def _without_awaited(self, rows: list[Job]) -> list[Job]:
+        """Return the jobs that no active job has submitted, enqueued or waited for."""
+        deletion = self._deletion
+        deletion.read(listed=[prefix for row in rows for prefix in _user_prefixes(row.record)])
+        users = {row.position: self._users_of(row.record) for row in rows}
+        deletion.read(keys=[JOBS + key for key in chain(*users.values())])
+        free = []
+        for row in rows:
+            found = [deletion.row(JOBS + key) for key in users[row.position]]
+            is_complete = len(found) < ROWS_PER_PREFIX_MAX
+            if is_complete and not any(user and reading.is_active(user.record) for user in found):
+                free.append(row)
+        return free
+
+    def _users_of(self, job: JobRecord) -> list[bytes]:
+        users = [key.removeprefix(prefix) for prefix in _user_prefixes(job) for key in self._deletion.keys(prefix)]
+        return [*users, job.parent] if job.parent else users
+
+    # Effects and steps
+
+    def _read_callees(self, calls: Iterable[Call]) -> None:
+        callees = [row.record for row in calls if _has_callee(row.record)]
+        self._deletion.read(
+            keys=[key for call in callees for key in _state_keys(call)],
+            prefixes=[_late_prefix(call) for call in callees if call.kind == "effect"],
+            listed=[_callers_prefix(call) for call in callees if _is_shared(call)],
+        )
+
+    def _state_of(self, call: CallRecord) -> Row[Any] | None:
+        """Return the row of an effect's last event, of a step's result, or of the tombstone of either."""
+        rows = map(self._deletion.row, _state_keys(call) if _has_callee(call) else ())
+        return next(filter(None, rows), None)
+
+    def _late_events(self, call: CallRecord) -> list[Row[EffectEntry]]:
+        return self._deletion.rows(_late_prefix(call)) if call.kind == "effect" else []
+
+    def _changed_at(self, call: CallRecord) -> int:
+        """Return the time of the last event or the result of a call's effect or step, or 0."""
+        state = self._state_of(call)
+        return 0 if state is None or state.key.startswith(store.PRUNED) else int(state.record.at)
+
+    def _is_needed(self, call: CallRecord, job: JobRecord | None) -> bool:
+        """Return whether the effect or step of a finished job's call, or of a direct call, is recent or unsettled."""
+        if self._changed_at(call) > self._scope.cutoff:
+            return True
+        state = self._state_of(call)
+        if state is None or not isinstance(state.record, EffectEntry):
+            return False
+        has_late_success = any(_has_row_in(late, store.LATE_SUCCESSES) for late in self._late_events(call))
+        if has_late_success or resuming.is_resend_due(call, state):
+            return True
+        entry = state.record
+        is_unresolved = _has_row_in(state, store.UNRESOLVED)
+        if entry.phase is not records.FAILED or call.resend:
+            return is_unresolved or ledger.is_open(state)
+        if job is None:  # A lookup has found the failure, so the caller has not seen it.
+            return entry.via is records.VIA_RECONCILE or ledger.is_open(state)
+        if job.status == "cancelled" and ledger.is_open(state):
+            # No operator is asked about it. Another caller may retry it, and must then see when its window opened.
+            return _is_shared(call) and entry.at > self._scope.forget_cutoff
+        return ledger.is_open(state)
+
+    def _delete_calls(self, calls: list[tuple[Call, int]]) -> None:
+        """Delete calls, each given with the time at which its caller finished."""
+        by_callee: dict[bytes, list[CallRecord]] = defaultdict(list)
+        used_at: dict[bytes, int] = defaultdict(int)
+        for row, finished_at in calls:
+            self._deletion.delete(row)
+            if _has_callee(row.record) and not row.record.outer:
+                prefix = _callers_prefix(row.record)
+                by_callee[prefix].append(row.record)
+                used_at[prefix] = max(used_at[prefix], finished_at, self._changed_at(row.record))
+        for prefix, own in by_callee.items():
+            if _is_shared(own[0]):
+                callers = self._deletion.keys(prefix)
+                if others := callers.keys() - {prefix + call.job for call in own}:
+                    # If another worker deleted that call meanwhile, the effect would stay without any.
+                    self._deletion.guard(min(others), callers[min(others)])
+                    continue
+                self._deletion.forbid_new_rows(prefix)
+            self._delete_callee(own[0], used_at[prefix])
+
+    def _delete_callee(self, call: CallRecord, used_at: int) -> None:
+        """Delete an effect or step. A job-scope key needs no tombstone, because that of the job's ID covers it."""
+        deletion, state = self._deletion, self._state_of(call)
+        if state is not None and isinstance(state.record, records.TombstoneRecord):
+            return
+        for key in _state_keys(call):
+            deletion.guard(key, 0)
+        if call.kind == "effect":
+            deletion.forbid_new_rows(_late_prefix(call))
+            self._deleted_effects.add(call.key)
+        for row in filter(None, [state, *self._late_events(call)]):
+            deletion.delete(row)
+        if state is not None and _is_shared(call) and _may_have_run(state):
+            guarantee = getattr(state.record, "guarantee", None)
+            self._add_tombstone(ExpiredKey(used_at, store.digest(_state_keys(call)[0]), guarantee))
+
+    def _add_tombstone(self, tombstone: ExpiredId | ExpiredKey) -> None:
+        if tombstone.finished_at > self._scope.forget_cutoff:
+            self._deletion.add_tombstone(tombstone)
+
+    # Operations
+
+    def _read_streams(self, jobs: list[JobRecord]) -> dict[str, _Stream]:
+        """Read the streams of some jobs. A cursor that is saved after this comes too late for their operations."""
+        reader, names = self._deletion.reader, {job.stream for job in jobs}
+        if not names:
+            return {}
+        cursors = [saved for saved in read_cursors(reader) if not saved.name.startswith(reading.CURSOR_PREFIX)]
+        tables = (store.EPOCHS, store.STREAMS, store.SNAPSHOTS)
+        rows = reading.get_all(reader, [table + name.encode() for name in names for table in tables])
+        streams = {}
+        for name in names:
+            epoch_row, last, snapshot = (rows[table + name.encode()] for table in tables)
+            epoch = epoch_of(epoch_row)
+            consumed = min((saved.cursor for saved in cursors if saved.stream in (None, name)), default=TIME_MAX)
+            if snapshot or self._scope.has_reducer:
+                consumed = 0
+            streams[name] = _Stream(epoch, last.position if last else 0, max(consumed, epoch.start, epoch.floor))
+        return streams
+
+    def _delete_operations(self, expired: list[JobRecord], positions: set[int], streams: dict[str, _Stream]) -> None:
+        """Delete the operations at some positions if nothing needs them. `expired` has the markers of deleted jobs."""
+        deletion = self._deletion
+        deletion.read(prefixes=[JOBS + pack_u64(position) for position in positions])
+        groups = {position: deletion.rows(JOBS + pack_u64(position)) for position in positions}
+        if not all(groups.values()):  # Another worker has just deleted them.
+            raise SplitError
+        jobs = [rows[0].record for rows in groups.values()]
+        deletion.read(
+            keys=[*map(_identity_key, jobs), *map(_submission_key, jobs), *map(_labels_key, expired)],
+        )
+        markers: dict[int, list[JobRecord]] = defaultdict(list)
+        for job in expired:
+            markers[job.operation].append(job)
+            deletion.forbid_new_rows(_user_prefixes(job)[0])
+            deletion.put(store.WATCHED + key_of(job), None)
+            self._delete_if_present(_labels_key(job))
+        deletion.forbid_new_rows(store.HANDLERS, [store.HANDLERS + name.encode() for name in self._handlers])
+        for job in jobs:
+            if not self._delete_operation(groups[job.operation], markers[job.operation], streams[job.stream]):
+                for marker in markers[job.operation]:
+                    deletion.append(marker)
+
+    def _delete_operation(self, jobs: list[Job], new_markers: list[JobRecord], stream: _Stream) -> bool:
+        """Delete the operation of `jobs` if it is no longer needed, and return whether it was deleted."""
+        deletion, job = self._deletion, jobs[0].record
+        row = deletion.row(_identity_key(job))
+        if row is None or row.position != job.operation:  # Another worker has just deleted it.
+            raise SplitError
+        old_markers = [each for each in jobs if each.record.is_expired]
+        markers = [*new_markers, *(each.record for each in old_markers)]
+        if self._handlers_of(row, jobs, stream.epoch) - {marker.handler for marker in markers}:
+            return False
+        deletion.forbid_new_rows(JOBS + pack_u64(row.position))
+        self._delete_if_present(_submission_key(job))
+        if row.position > stream.consumed or self._has_unsettled_effect(row):
+            return False
+
+        operation = erased_operation(self._scope.ctx, row.record)
+        if row.position >= stream.last:  # It holds the stream's sequence.
+            if operation != row.record:
+                deletion.rewrite(row.position, operation)
+            return False
+        for each in (row, *old_markers):
+            deletion.delete(each)
+        expired = ExpiredId(
+            finished_at=max(marker.at for marker in markers),
+            stream=operation.stream,
+            epoch=operation.epoch,
+            op_id=operation.op_id,
+            actor=operation.actor,
+            sequence=operation.sequence,
+            position=row.position,
+            fingerprint=operation.fingerprint.removeprefix(records.ERASED_PREFIX),
+        )
+        self._add_tombstone(expired)
+        return True
+
+    def _handlers_of(self, operation: Row[OperationRecord], jobs: list[Job], epoch: Epoch) -> set[str]:
+        """Return the handlers that have a job for an operation, recorded or not."""
+        names = {row.record.handler for row in jobs}
+        if operation.record.payload and operation.position > max(epoch.start, epoch.floor):
+            for name, saved in self._handlers.items():
+                if saved.stream == operation.record.stream and saved.start < operation.position:
+                    names.add(name)
+        return names
+
+    def _has_unsettled_effect(self, operation: Row[OperationRecord]) -> bool:
+        """Return whether `Journal.recover` or an operator still needs an operation for a low-level effect."""
+        scope, record = self._scope, operation.record
+        if scope.unsettled is None:
+            scope.unsettled = _read_unsettled(self._deletion.reader)
+        links = (operation.position, (record.stream, record.epoch, record.op_id))
+        return any(scope.unsettled.get(link, set()) - self._deleted_effects for link in links)
+
+    def _delete_if_present(self, key: bytes) -> None:
+        if row := self._deletion.row(key):
+            self._deletion.delete(row)
+
+
+def _read_unsettled(reader: Reader) -> dict[object, set[bytes]]:
+    """Return the encoded keys of the unsettled effects, by the position or the identity of their operations."""
+
+    def scan(table: bytes) -> Iterator[Row[Any]]:
+        return store.scan_valid(reader, table, store.prefix_end(table))
+
+    unsettled: dict[object, set[bytes]] = defaultdict(set)
+    for row in chain(scan(store.OPEN), scan(store.UNRESOLVED)):
+        for link in (row.record.operation, decode_key(row.record.key)[:3]):  # the start of `Committed.effect_key`
+            unsettled[link].add(row.record.key)
+    for row in scan(store.PASSED):
+        unsettled[int.from_bytes(row.key[1:9])].add(row.value)
+    return unsettled
+
+
+def _marker(job: JobRecord, finished_at: int) -> JobRecord:
+    return JobRecord(
+        handler=job.handler,
+        stream=job.stream,
+        epoch=job.epoch,
+        op_id=job.op_id,
+        operation=job.operation,
+        submitted_at=0,
+        at=finished_at,
+        status=job.status,
+        result=records.ERASED,
+        is_expired=True,
+    )
+
+
+def _has_callee(call: CallRecord) -> bool:
+    return call.kind in ("effect", "step")
+
+
+def _is_shared(call: CallRecord) -> bool:
+    return call.is_keyed and not call.is_job_scoped
+
+
+def _may_have_run(state: Row[Any]) -> bool:
+    if not isinstance(state.record, EffectEntry):
+        return True
+    return state.record.phase is not records.CLEARED and ledger.may_have_happened(state.record)
+
+
+def _has_row_in(row: Row[Any], table: bytes) -> bool:
+    return any(key.startswith(table) for key in store.index_keys(row.record))
+
+
+def _state_keys(call: CallRecord) -> tuple[bytes, ...]:
+    """Return the keys of the rows of which an effect or step has at most one. The first is that of its result."""
+    if call.kind == "effect":
+        return ledger.row_keys(call.key)
+    result = store.STEPS + store.shorten(call.key)
+    return result, store.PRUNED + store.digest(result)
+
+
+def _late_prefix(call: CallRecord) -> bytes:
+    return store.LATE_OUTCOMES + store.digest(call.key)
+
+
+def _callers_prefix(call: CallRecord) -> bytes:
+    return CALLERS + callee_key(call.kind, call.key)
+
+
+def _user_prefixes(job: JobRecord) -> tuple[bytes, bytes]:
+    """Return the prefixes of the calls that wait for a job, and of those that enqueue its operation in each replay."""
+    return CALLERS + callee_key("watch", key_of(job)), CALLERS + callee_key(
+        "submit", encode_key((job.stream, job.op_id))
+    )
+
+
+def _identity_key(job: JobRecord) -> bytes:
+    return store.identity_key(job.stream, job.epoch, job.op_id)
+
+
+def _submission_key(job: JobRecord) -> bytes:
+    return keys.submission_key(job.stream, job.epoch, job.op_id)
+
+
+def _labels_key(job: JobRecord) -> bytes:
+    return keys.labels_key(job.handler, job.stream, job.epoch, job.op_id)

@@ -1,0 +1,116 @@
+"""Removing old effects and steps. Each leaves a tombstone with the digest of its key, so that it never runs again."""
+
+from __future__ import annotations
+
+from functools import partial
+from operator import methodcaller
+from typing import Any, Final
+
+from journal import _store
+from journal._core import requests
+from journal._core.effects import reading as effect_reading
+from journal._core.jobs.model import reading as job_reading
+from journal._core.validation import check_function, check_time
+from journal._records import (
+    ACCEPTED,
+    CLEARED,
+    EffectEntry,
+    PrunedRecord,
+    StepRecord,
+)
+from journal.errors import JournalFullError
+
+_Prunable = _store.Row[EffectEntry] | _store.Row[StepRecord]
+
+PRUNE_KEYS_MAX: Final = 128
+PRUNE_EVENTS_MAX: Final = 1_024
+
+
+def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requests.Steps[int]:
+    """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
+    check_time(settled_before, "settled_before")
+    if keep is not None:
+        check_function(keep, "keep", ("record",), ctx.is_async)
+    yield _store.Write(space_class=_store.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
+    count = 0
+    for table in (_store.EFFECTS, _store.STEPS):
+        start = table
+        while rows := (
+            yield requests.Read(
+                methodcaller("scan", start, _store.prefix_end(table), _store.PAGE_RECORDS), is_long=True
+            )
+        ):
+            start = rows[-1].key + b"\x00"
+            old = []
+            for row in _store.checked(rows):
+                if row.record.at < settled_before and (yield from _may_prune(row, keep)):
+                    old.append(row)  # noqa: PERF401 - a comprehension cannot yield
+            count += yield from _prune(old, ctx.now())
+    if count:
+        yield requests.Log("info", "effects_pruned", {"count": count, "settled_before": settled_before})
+    return count
+
+
+def _may_prune(row: _Prunable, keep: Any) -> requests.Steps[bool]:
+    if isinstance(row.record, StepRecord) or row.record.phase is CLEARED:
+        return True
+    if row.record.phase is not ACCEPTED:
+        return False
+    record = effect_reading.checked_record(row)
+    try:
+        return keep is None or not (yield requests.Callback(keep, (record,)))
+    except Exception as error:
+        raise requests.CallbackError(error) from error
+
+
+def _prune(states: list[_Prunable], at: int) -> requests.Steps[int]:
+    """Prune the effects and steps with the given rows, in smaller batches if the journal is full.
+
+    Return the number of results that were removed.
+    """
+    count, size = 0, PRUNE_KEYS_MAX
+    while states:
+        space_class = _store.SpaceClass.CLEANUP if size == 1 else _store.SpaceClass.NEW_WORK
+        try:
+            write = (yield _store.Decision(partial(_decide_prune, states[:size], at, space_class))).write
+        except JournalFullError:
+            if size == 1:
+                raise
+            size //= 2
+        else:
+            count += sum(record.key is not None for _, record in write.rewrites)
+            states, size = states[write.answer :], min(2 * size, PRUNE_KEYS_MAX)
+    return count
+
+
+def _decide_prune(
+    states: list[_Prunable], at: int, space_class: _store.SpaceClass, reader: _store.Reader, _: object
+) -> _store.Write:
+    """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
+
+    A state is skipped if it has changed or is needed by an unfinished job.
+    """
+    rows: list[tuple[bytes, None]] = []
+    rewrites: dict[int, PrunedRecord] = {}
+    examined, late_events = 0, effect_reading.read_late_events(reader)
+    for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
+        if len(rewrites) >= PRUNE_EVENTS_MAX:
+            break
+        examined += 1
+        if current is None or current.position != state.position:
+            continue
+        if job_reading.is_needed(reader, state.record):
+            continue
+        events: list[_Prunable] = [state]
+        if isinstance(state.record, EffectEntry):
+            events = list(effect_reading.read_events(reader, state))
+        if state.key.startswith(_store.EFFECTS):
+            late = [event for event in late_events if event.record.key == state.record.key]
+            events += late
+            rows += [(key, None) for event in late for key in _store.index_keys(event.record)]
+        rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
+        if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
+            guarantee = getattr(state.record, "guarantee", None)
+            rewrites[state.position] = PrunedRecord(state.position, at, _store.digest(state.key), guarantee)
+        rows += [(key, None) for key in _store.index_keys(state.record)]
+    return _store.Write({}, (), rows, space_class, sorted(rewrites.items()), examined)

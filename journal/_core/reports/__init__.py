@@ -1,0 +1,13 @@
+"""The queries of operators. They only read.
+
+    overview      the state of the whole journal, for `Admin.status`
+    flow_control  the state of limits and schedules
+    failures      the unfinished jobs that have an error, grouped by its cause
+    search        the jobs that match some filters
+    details       one job or effect, and the effects that need an operator
+    log_entries   the public form of each kind of record
+    audit         the differences between an effect's outcomes and the records of its provider
+
+To add a report, write a function here that takes a `Reader`, put its result type in `journal.values.admin`, and offer it
+as a method of `Admin`. The command line and the web interface call that method.
+"""

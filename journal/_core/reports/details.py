@@ -1,0 +1,329 @@
+"""The details of jobs and effects, and the effects that need an operator."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from functools import cache, partial
+from itertools import chain, islice
+from operator import attrgetter
+from typing import Any, Final
+
+from journal import _job_keys as keys
+from journal._admin_values import Call, Duplicate, EffectDetail, JobDetail, Traceback
+from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._codec.payloads import decode_json
+from journal._core.effects import reading as effect_reading
+from journal._core.effects.ledger import is_open, read_effect, read_state, record_of
+from journal._core.jobs.changes import late_outcomes
+from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
+from journal._core.jobs.model import reading as job_reading
+from journal._core.jobs.model.reading import info_of
+from journal._core.log import tombstones
+from journal._core.log.streams import read_stream
+from journal._core.reports.log_entries import log_entry
+from journal._core.validation import check_int
+from journal._job_keys import EVENTS, JOBS, Topic
+from journal._records import (
+    ERASED,
+    FAILED,
+    IDEMPOTENT,
+    INTENT,
+    STATUSES,
+    UNCERTAIN,
+    UNFINISHED,
+    VIA_RECONCILE,
+    VIA_RESOLVE,
+    CallRecord,
+    EffectEntry,
+    JobRecord,
+    OperationRecord,
+    PrunedRecord,
+)
+from journal._store import (
+    EFFECTS,
+    OPEN,
+    STEPS,
+    STREAMS,
+    UNRESOLVED,
+    Reader,
+    Row,
+    Store,
+    checked,
+    identity_key,
+    scan_all,
+    shorten,
+    superseded,
+)
+from journal.errors import JobNotFoundError
+from journal.values import LogEntry
+
+_AWAITED_JOBS_MAX: Final = 20
+"""The maximum number of jobs shown for one wait. `wait_all` may have any number of sources."""
+_CALLERS_MAX: Final = 20
+"""The maximum number of jobs shown for one effect. Any number of jobs may share a key."""
+
+
+def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit: Any) -> list[EffectDetail]:
+    """Return the effects that need an operator. See `Admin.attention`."""
+    limit = None if limit is None else check_int(limit, "limit", 1)
+    start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
+    states = sorted(chain(needing_attention(store), _needing_correction(store)), key=lambda state: state.record.key)
+    found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
+    return list(islice((effect for effect in found if name in (None, effect.name)), limit))
+
+
+def needing_attention(store: Store) -> Iterator[Row]:
+    """Yield the state of each uncertain or stalled effect."""
+    blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
+    retried = {job.effect for job in blocked if job.status == "waiting"}
+    # An outage leaves many of these. No other job calls them, so their callers need not be read.
+    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted" and _has_own_effect(job)}
+    is_alive = cache(partial(job_reading.is_alive, store))
+    for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
+        entry = state.record
+        if entry.phase is UNCERTAIN:
+            is_needed = True
+        elif entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner)):
+            is_needed = False
+        elif entry.key in exhausted:
+            is_needed = is_open(state)
+        else:
+            is_needed = is_stalled(store, state)
+        if is_needed:
+            yield state
+
+
+def _needing_correction(store: Store) -> Iterator[Row]:
+    """Yield the state of each effect for which an operator gave a result that has parked a job."""
+    blocked = (row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION)))
+    effect_keys = {job.effect for job in blocked if job.effect and job.reason == "code-changed"}
+    for state in job_reading.read_effects(store, list(effect_keys)):
+        if state is not None and state.record.via is VIA_RESOLVE:
+            yield state
+
+
+def _has_own_effect(job: JobRecord) -> bool:
+    """Return whether the key of the effect that blocks a job is in the job's own scope."""
+    return has_prefix(job.effect or b"", encode_prefix((job.handler, job.epoch, job.op_id)))
+
+
+def is_stalled(reader: Reader, state: Row) -> bool:
+    """Return whether an unfinished effect needs an operator, because no job or worker will continue it.
+
+    An app's effect that certainly did not happen is not stalled if its caller received that failure. Nor is a failed
+    idempotent effect of cancelled jobs, which any later caller can retry.
+    """
+    calls, jobs = _callers(reader, state.record.key)
+    is_retryable = state.record.guarantee is IDEMPOTENT and state.record.phase is FAILED
+    if is_retryable and jobs and len(jobs) == len(calls) and all(job.record.status == "cancelled" for job in jobs):
+        return any(call.resend for call in calls)
+    if any(call.due_at is not None for call in calls) or any(
+        job.record.status in ("pending", "running", "waiting") for job in jobs
+    ):
+        return False
+    is_unseen = state.record.via is VIA_RECONCILE and any(not call.job for call in calls)
+    return not calls or is_unseen or is_open(state) or any(call.resend for call in calls)
+
+
+def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list[Row]]:
+    rows = list(islice(job_reading.read_callers(reader, "effect", encoded_key), _CALLERS_MAX))
+    jobs = reader.get([JOBS + row.record.job for row in rows if row.record.job])
+    return [row.record for row in newest_first(rows)], list(filter(None, jobs))
+
+
+def effect(store: Store, key: Any) -> EffectDetail | None:
+    """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
+    state = read_state(store, encode_key(key))
+    return effect_detail(store, state) if state and record_of(state) else None
+
+
+def effect_detail(store: Store, state: Row) -> EffectDetail:
+    """Return the details of the effect whose last event is `state`."""
+    record: Any = record_of(state)
+    calls, jobs = _callers(store, state.record.key)
+    position = jobs[0].record.operation if jobs else state.record.operation
+    operation: Any = _read_operation(store, position or _operation_in_key(store, state.record.key))
+    is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
+    return EffectDetail(
+        record=record,
+        name=calls[0].name if calls else None,
+        arguments=next((decode_json(call.arguments) for call in calls if call.arguments), None),
+        jobs=list(map(info_of, jobs)),
+        stream=operation and operation.record.stream,
+        op_id=operation and operation.record.op_id,
+        operation=operation and decode_json(operation.record.payload or b"null"),
+        can_resend=record.phase != "accepted" and (is_held or any(map(is_resendable, calls))),
+        is_resend_due=any(is_resend_due(call, state) for call in calls),
+        worker=_worker_of(store, state.record, jobs),
+    )
+
+
+def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
+    """Return the operation at a position, unless that is 0 or the operation was deleted."""
+    rows = reader.read_log(position - 1, 1) if position else []
+    return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
+
+
+def _worker_of(store: Store, entry: EffectEntry, jobs: list[Row[JobRecord]]) -> str | None:
+    owner = store.owner_status(entry.owner) if entry.phase is INTENT else None
+    if owner is None:
+        return None
+    named = (job.record.worker for job in jobs if job.record.owner == entry.owner)
+    return next(named, None) or f"{owner.host or 'localhost'}:{owner.pid}"
+
+
+def duplicates(store: Store) -> list[Duplicate]:
+    """Return the known duplicates, oldest first. See `Admin.duplicates`."""
+    pairs = sorted(late_outcomes.read_duplicates(store), key=lambda pair: pair[0].position)
+    return [
+        Duplicate(
+            effect=effect_detail(store, state),
+            attempt=late.record.attempts,
+            at=late.record.at,
+            proof=decode_json(late.record.proof or b"null"),
+            position=late.position,
+        )
+        for late, state in pairs
+    ]
+
+
+def effect_tracebacks(reader: Reader, key: Any) -> list[Traceback]:
+    """Return the failed attempts and lookups of an effect. See `Admin.tracebacks`."""
+    calls = islice(job_reading.read_callers(reader, "effect", encode_key(key)), _CALLERS_MAX)
+    return _tracebacks(version for call in calls for version in read_versions(reader, call))
+
+
+def _tracebacks(rows: Iterable[Row]) -> list[Traceback]:
+    """Return the tracebacks in all versions of some jobs and calls, oldest first."""
+    records = {row.position: row.record for row in rows if getattr(row.record, "traceback", None)}
+    found = []
+    for position, record in sorted(records.items()):
+        if isinstance(record, CallRecord):
+            found.append(Traceback(record.at, record.kind, record.name, record.error, record.traceback or ""))
+        elif superseded(position, record) not in records:  # A job keeps its traceback when its retry becomes due.
+            found.append(Traceback(record.at, "handler", record.handler, record.error, record.traceback))
+    return found
+
+
+def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
+    """Return a job with its operation and its calls. See `Admin.job`."""
+    job, key = row.record, keys.key_of(row.record)
+    operation = _read_operation(store, job.operation)
+    if operation is None:
+        raise JobNotFoundError(job.handler, job.op_id, "expired")
+    rows: list[Row] = [operation, *read_versions(store, row), *scan_all(store, EVENTS + key)]
+    calls = sorted(job_reading.read_calls(store, job), key=attrgetter("position"))
+    effects = []
+    for call in calls:
+        outcomes = read_outcomes(store, call.record.kind, call.record.key)
+        rows += read_versions(store, call) + outcomes
+        if call.record.kind == "effect" and outcomes and record_of(outcomes[0]):
+            effects.append(effect_detail(store, outcomes[0]))
+    by_id = {(call.record.kind, call.record.key): call.record for call in calls}
+    gather = by_id.get(("wait", job.gather or b""))
+    topics = gather.sources if gather else keys.topics_of(job)
+    children = Counter(child.record.status for child in job_reading.children_of(store, key))
+    missing_call, new_call = _diverging_calls(job, by_id)
+    return JobDetail(
+        job=job_reading.observed_info(store, row),
+        operation=decode_json(operation.record.payload or b"null"),
+        is_erased=job.result == ERASED,
+        effects=effects,
+        timeline=[log_entry(each) for each in sorted(rows, key=attrgetter("position"))],
+        tracebacks=_tracebacks(rows),
+        children={status: children[status] for status in STATUSES if children[status]},
+        awaited_jobs=list(map(info_of, _awaited_jobs(store, job, topics))),
+        awaited_events=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
+        missing_call=missing_call,
+        new_call=new_call,
+    )
+
+
+def _awaited_jobs(reader: Reader, job: JobRecord, topics: Iterable[bytes]) -> list[Row[JobRecord]]:
+    if job.is_behind:
+        return list(filter(None, reader.get([keys.GROUP_HEADS + keys.name_key(job.handler) + (job.order or b"")])))
+    recorded = job_reading.get_all(reader, [JOBS + topic[1:] for topic in topics if topic.startswith(Topic.JOB)])
+    rows = (row or _find_unrecorded(reader, key[1:]) for key, row in recorded.items())
+    return list(islice((row for row in rows if row and row.record.status in UNFINISHED), _AWAITED_JOBS_MAX))
+
+
+def _find_unrecorded(reader: Reader, key: bytes) -> Row[JobRecord] | None:
+    handler, position = keys.split_job_key(key)
+    operation = _read_operation(reader, position)
+    names = [job_reading.JobName(handler, operation.record.op_id, operation.record.epoch)] if operation else []
+    return next(iter(job_reading.find_jobs(reader, names)), None)
+
+
+def _diverging_calls(job: JobRecord, calls: dict[Any, CallRecord]) -> tuple[Call | None, Call | None]:
+    """Return the recorded call that a `diverged` job did not reach, and the new call."""
+    change = job.divergence
+    if change is None:
+        return None, None
+    old = calls[change.missing_kind, change.missing_key]
+    missing = Call(old.kind, old.name, decode_key(old.key), decode_json(old.arguments or b"null"))
+    if change.new_kind is None:
+        return missing, None
+    arguments = decode_json(change.new_arguments or b"null")
+    return missing, Call(change.new_kind, change.new_name, decode_key(change.new_key), arguments)
+
+
+def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
+    """Return the log entries that concern an operation ID. See `Admin.timeline`."""
+    rows: list[Row] = []
+    for stream in [row.key[1:].decode() for row in checked(scan_all(reader, STREAMS))]:
+        if operation := reader.get([identity_key(stream, read_stream(reader, stream)[0].number, op_id)])[0]:
+            operation = tombstones.operation_of(operation)
+            rows += checked(reader.read_log(operation.position - 1, 1))
+            for kind, key in linked_outcomes(reader, stream).get(operation.position, ()):
+                rows += read_outcomes(reader, kind, key)
+    return [log_entry(row) for row in sorted(rows, key=lambda row: row.position)]
+
+
+def linked_outcomes(reader: Reader, stream: str) -> dict[int, list[tuple[str, bytes]]]:
+    """Map each operation's position to `("effect" or "step", encoded key)` pairs. This reads all effects.
+
+    A key belongs to an operation if `recover` ran it for that operation, or if it came from `Committed.effect_key`.
+    """
+    linked: dict[int, list[tuple[str, bytes]]] = {}
+    prefix = encode_prefix((stream,))
+    for kind, table in (("effect", OPEN), ("effect", EFFECTS), ("step", STEPS + prefix)):
+        for row in checked(scan_all(reader, table)):
+            position = getattr(row.record, "operation", 0)
+            if not position and has_prefix(row.record.key, prefix):
+                position = _operation_in_key(reader, row.record.key)
+            if position:
+                linked.setdefault(position, []).append((kind, row.record.key))
+    return linked
+
+
+def _operation_in_key(reader: Reader, encoded_key: bytes) -> int:
+    """If a key comes from `Committed.effect_key`, return that operation's position. Otherwise return 0."""
+    match decode_key(encoded_key):
+        case (str(stream), int(epoch), str(op_id), *_):
+            (row,) = reader.get([identity_key(stream, epoch, op_id)])
+            return tombstones.operation_of(row).position if row else 0
+    return 0
+
+
+def read_versions(reader: Reader, row: Row) -> list[Row]:
+    """Read a record and those that it superseded, newest first. The list ends before one that was deleted."""
+    rows = [row] if row.position else []
+    while rows and (position := superseded(rows[-1].position, rows[-1].record)):
+        (earlier,) = checked(reader.read_log(position - 1, 1))
+        if isinstance(earlier.record, PrunedRecord):
+            break
+        rows.append(earlier)
+    return rows
+
+
+def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
+    """Read a step's result or an effect's events, current state first. Return `[]` for any other `kind`."""
+    if kind == "step":
+        return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
+    rows: list[Row] = effect_reading.read_current_events(reader, encoded_key, read_effect) if kind == "effect" else []
+    if not rows:
+        return []
+    for late in effect_reading.read_late_events(reader, encoded_key):
+        rows += read_versions(reader, late)
+    return rows

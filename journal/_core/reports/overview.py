@@ -1,0 +1,211 @@
+"""The state of a whole journal. No query reads more than a bounded number of finished jobs."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterator
+from functools import cache, partial
+from itertools import chain, islice
+from typing import Any, Final
+
+from journal import _job_keys as keys
+from journal._admin_values import Activity, HandlerStatus, Pause, RunningCall, Status, UnconfirmedRestore, WorkerInfo
+from journal._core.jobs.changes import late_outcomes
+from journal._core.jobs.limits.pauses import read_pauses, read_saved_effects
+from journal._core.jobs.model import reading as job_reading
+from journal._core.jobs.model.reading import info_of, read_handlers
+from journal._core.log import outbox, tombstones
+from journal._core.log.reading import envelopes
+from journal._core.log.streams import read_stream
+from journal._core.reports.details import effect_detail, needing_attention
+from journal._core.reports.flow_control import FindZone, limit_statuses, schedule_statuses
+from journal._core.reports.search import recorded_from
+from journal._job_keys import FINISH_TIMES, status_prefix
+from journal._records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
+from journal._store import (
+    OPEN,
+    OUTBOX,
+    PAGE_RECORDS,
+    REFUSED,
+    TIME_MAX,
+    Reader,
+    Store,
+    identity_key,
+    pack_u64,
+    prefix_end,
+    read_restored,
+    scan_valid,
+)
+
+ACTIVITY_JOBS_MAX: Final = 1_000
+"""`activity` reads at most this many finished jobs, and this many operations of each stream."""
+
+
+def status(store: Any, now: int, find_zone: FindZone) -> Status:
+    """Return the backlog, the workers and the counts that need an operator. See `Admin.status`."""
+    head = store.head()
+    listed = job_reading.read_workers(store).values()
+    workers = _workers(store, listed)
+    handlers = _handler_statuses(store, read_handlers(store), now)
+    counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
+    phases = [state.record.phase for state in needing_attention(store)]
+    first_entries = [outbox.entry_of(row) for row in job_reading.first_rows(store, OUTBOX, 1)]
+    ages = [(now - entry.at) / 1e9 for entry in first_entries if not entry.reason]  # A malformed one has no time.
+    duplicates = sum(1 for _ in late_outcomes.read_duplicates(store))
+    abandoned = _count_abandoned(store, listed)
+    pauses = _pauses(store)
+    refused = store.count(REFUSED)
+    is_full = store.is_full() or any(worker.is_full for worker in listed)
+    effects = read_saved_effects(store)
+    restore = None
+    if (mark := read_restored(store)) and not mark.confirmed_at:
+        without_lookup = [name for name, effect in effects.items() if not effect.has_lookup]
+        restore = UnconfirmedRestore(mark.incarnation, mark.at, sum(counts.values()), without_lookup)
+    return Status(
+        at=now,
+        head=head,
+        needs_operator=bool(counts["parked"] or abandoned or phases or duplicates or refused or restore or is_full),
+        backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
+        uncertain=phases.count(UNCERTAIN),
+        stalled=len(phases) - phases.count(UNCERTAIN),
+        abandoned=abandoned,
+        outbox=store.count(OUTBOX),
+        outbox_seconds=max([0.0, *ages]),
+        refused=refused,
+        restore_unconfirmed=restore is not None,
+        restore=restore,
+        is_full=is_full,
+        overdue=sum(len(worker.overdue) for worker in workers),
+        duplicates=duplicates,
+        oldest_call=_oldest_call(store),
+        handlers=handlers,
+        effects=list(effects),
+        workers=workers,
+        pauses=pauses,
+        limits=limit_statuses(store, listed, now),
+        schedules=schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone),
+        **counts,
+    )
+
+
+def _count_abandoned(store: Store, listed: Collection[WorkerRow]) -> int:
+    """Count the jobs of dead or silent processes that none of the `listed` workers will take over."""
+    served = {name for worker in listed for name in worker.handlers}
+    claims = [row.record for row in scan_valid(store, keys.CLAIMS, prefix_end(keys.CLAIMS))]
+    owners = Counter(job.owner for job in claims if job.status == "running" and job.handler not in served)
+    return sum(count for owner, count in owners.items() if not job_reading.is_alive(store, owner))
+
+
+def _pauses(reader: Reader) -> list[Pause]:
+    pauses = {row.position: row.record for row in read_pauses(reader) if row.record.state == "paused"}
+    return [Pause(each.kind, each.name, each.at, each.actor, each.note, position) for position, each in pauses.items()]
+
+
+def _workers(reader: Reader, listed: Collection[WorkerRow]) -> list[WorkerInfo]:
+    """Return the workers with their jobs. The claims of several workers in one process cannot be told apart."""
+    claims = {keys.key_of(row.record): row for row in scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))}
+    overdue = [[info_of(claims.pop(key)) for key in worker.overdue if key in claims] for worker in listed]
+    workers = []
+    for worker, late in zip(listed, overdue, strict=True):
+        own = [key for key, row in claims.items() if row.record.owner == worker.owner]
+        own = [key for key in own if claims[key].record.handler in worker.handlers]
+        jobs = [info_of(claims.pop(key)) for key in own[: worker.concurrency]]
+        fields = (worker.host, worker.pid, worker.started_at, worker.concurrency, worker.handlers)
+        workers.append(WorkerInfo(*fields, jobs=jobs, overdue=late))
+    return sorted(workers, key=lambda worker: (worker.host, worker.pid))
+
+
+def _oldest_call(store: Store) -> RunningCall | None:
+    is_alive = cache(partial(job_reading.is_alive, store))
+    intents = (row for row in scan_valid(store, OPEN, prefix_end(OPEN)) if row.record.phase is INTENT)
+    oldest = min((row for row in intents if is_alive(row.record.owner)), key=lambda row: row.record.at, default=None)
+    if oldest is None:
+        return None
+    effect = effect_detail(store, oldest)
+    return RunningCall(effect.record.key, effect.name, oldest.record.at, effect.worker)
+
+
+def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:
+    due_since = dict.fromkeys(handlers, now)
+    for job in chain(_first_ready(store), _overdue_timers(store, now)):
+        due_since[job.handler] = min(due_since.get(job.handler, now), job.ready_at or job.due_at or job.at)
+    return [_handler_status(store, name, saved, due_since[name], now) for name, saved in handlers.items()]
+
+
+def _first_ready(reader: Reader) -> Iterator[JobRecord]:
+    """Yield the first job of each lane."""
+    start = keys.READY
+    while rows := job_reading.first_rows(reader, keys.READY, 1, start):
+        yield rows[0].record
+        start = prefix_end(keys.lane_prefix(rows[0].record))
+
+
+def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
+    """Yield the jobs whose deadlines passed first, and that no worker has made ready."""
+    rows = islice(scan_valid(reader, keys.TIMERS, keys.TIMERS + pack_u64(max(now, 0))), PAGE_RECORDS)
+    return (row.record for row in rows if isinstance(row.record, JobRecord) and row.record.status == "waiting")
+
+
+def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
+    counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
+    times = [due_since]
+    times += [
+        row.record.ready_at or row.record.at
+        for row in islice(recorded_from(store, status_prefix("pending", name), 1, 0), 1)
+    ]
+    if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:
+        # Beyond the first page, a job counts as pending until a worker has seen its delay.
+        delayed = sum(job.status == "waiting" for job in first)
+        counts["waiting"] += delayed
+        counts["pending"] += _count_unrecorded(store, first) - delayed
+        times += [job.due_at or job.submitted_at for job in first]
+    return HandlerStatus(name, saved.stream, backlog_seconds=(now - min(times)) / 1e9, **counts)
+
+
+def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
+    """Return the number of a handler's jobs that have no record, given the first page of them."""
+    if len(first) < PAGE_RECORDS:
+        return len(first)
+    job = first[-1]
+    (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
+    later = read_stream(reader, job.stream)[1] - tombstones.operation_of(operation).record.sequence if operation else 0
+    for status in STATUSES:
+        later -= sum(
+            1 for _ in recorded_from(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1)
+        )
+    return len(first) + max(later, 0)
+
+
+def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
+    """Return `points` samples of the activity in the last `span` nanoseconds. See `Admin.activity`."""
+    start, handlers = now - span, read_handlers(store)
+    rows = scan_valid(store, FINISH_TIMES, FINISH_TIMES + pack_u64(TIME_MAX - max(start, 0)))
+    finished = [row.record for row in islice(rows, ACTIVITY_JOBS_MAX)]
+    submitted = [_submission_times(store, saved, start) for saved in handlers.values()]
+    for times in (*submitted, [job.at for job in finished]):
+        if len(times) >= ACTIVITY_JOBS_MAX:
+            start = max(start, min(times))
+    width = max(1, (now - start) // points)
+    events = [("submitted", at) for at in chain(*submitted)]
+    events += [(job.status, job.at) for job in finished if job.handler in handlers and job.result != ERASED]
+    counts = Counter((kind, max(0, now - at) // width) for kind, at in events)
+    current = _handler_statuses(store, handlers, now)
+    unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
+    for age in range(points):
+        added, completed, cancelled = (counts[kind, age] for kind in ("submitted", "completed", "cancelled"))
+        series.append(Activity(now - (age + 1) * width, now - age * width, added, completed, cancelled, unfinished))
+        unfinished = max(0, unfinished - added + completed + cancelled)
+    return series[::-1]
+
+
+def _submission_times(reader: Reader, handler: HandlerRow, since: int) -> list[int]:
+    """Return the times of a handler's latest operations. A binary search finds the first of them."""
+    epoch, sequence = read_stream(reader, handler.stream)
+
+    def is_recent(after: int) -> bool:
+        first = next(envelopes(reader, handler.stream, after, 1), None)
+        return first is None or (first.at > since and first.sequence > sequence - ACTIVITY_JOBS_MAX)
+
+    after = bisect_left(range(reader.head()), True, lo=max(handler.start, epoch.start), key=is_recent)
+    return [each.at for each in islice(envelopes(reader, handler.stream, after), ACTIVITY_JOBS_MAX)]

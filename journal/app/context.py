@@ -1,0 +1,364 @@
+"""The job that the current code belongs to, and the running of its calls."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import os
+import threading
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar, cast
+
+import msgspec
+
+from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.execution import Execution
+from journal._core.requests import Steps, Suspended
+from journal._masking import hiding, start_hiding
+from journal.app.session import Session, Sessions
+from journal.app.signatures import mark_async
+from journal.app.tasks import HandlerTasks
+from journal.errors import Key, mark_escaped, mark_misuse
+
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
+
+JobBuild = Callable[[Execution, Turn], Steps[Any]]
+"""Returns the generator for a call in a job."""
+DirectBuild = Callable[[Session], Steps[Any]]
+"""Returns the generator for a call outside a job."""
+
+# A branch is in an endless loop if it makes very many calls after its execution has ended, or several for a long time.
+_LOOP_MANY_CALLS: Final = 10_000
+_LOOP_SEVERAL_CALLS: Final = 5
+_LOOP_SECONDS: Final = 5
+_LOOP_CANCELLATIONS: Final = 3
+"""If each call is in a new task, the sign of a loop is that the calls go on after this many cancellations."""
+_LOOP_PAUSE_SECONDS: Final = 1
+"""How long each further call takes. No exception ends such a loop, so it can only be slowed down."""
+
+
+class JobScope(msgspec.Struct):
+    """The execution that the current code belongs to.
+
+    Attributes:
+        main: The handler's own task or thread.
+        coroutines: The coroutine of each async call, with the name of the call.
+        has_branches: Whether another task or thread has made a call.
+        tasks: The tasks of those branches.
+        all_tasks: All tasks of an async handler.
+        is_closed: Whether the handler and its branches can make no more calls.
+        is_looping: Whether the handler has failed to unwind after its suspension, so that its calls are slowed down.
+        on_late_call: Called for each call after the suspension.
+        cancellations: How often the worker has cancelled the handler's task, because it did not unwind.
+        is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
+    """
+
+    sessions: Sessions
+    session: Session
+    execution: Execution
+    pid: int
+    main: object = None
+    coroutines: list[tuple[str, Coroutine[Any, Any, Any]]] = []
+    has_branches: bool = False
+    tasks: set[asyncio.Task[Any]] = set()
+    all_tasks: HandlerTasks = msgspec.field(default_factory=HandlerTasks)
+    is_closed: bool = False
+    is_looping: bool = False
+    on_late_call: Callable[[], None] = lambda: None
+    cancellations: int = 0
+    is_leaving_hooks: bool = False
+    _calls_after_cancellations: int = 0
+
+    def call(self, build: JobBuild) -> Any:
+        """Run a call in this thread. Calls nested inside it do not belong to the job."""
+        turn = self.new_turn(is_async=False)
+        if self.execution.is_suspended():
+            self._note_late_call()
+            if self.is_looping and current_task() is None:
+                time.sleep(_LOOP_PAUSE_SECONDS)
+            raise self._suspension()
+        steps = self._enter(build, turn)
+        token = _current.set(_InsideCall(self.sessions, self.execution))
+        try:
+            return self._unwrap(self.session.run(steps))
+        finally:
+            _current.reset(token)
+            self.execution.replay.end(turn)
+
+    async def call_async(self, build: JobBuild) -> Any:
+        """Run a call for the current task."""
+        execution = self.execution
+        turn = self.new_turn(is_async=True)
+        if execution.is_suspended():
+            self._note_late_call()
+            await asyncio.sleep(_LOOP_PAUSE_SECONDS if self.is_looping else 0)
+            raise self._suspension()
+        steps = self._enter(build, turn)
+        execution.running.add(turn)  # The generator starts in a later iteration of the loop.
+        token = _current.set(_InsideCall(self.sessions, execution))
+        try:
+            with self.all_tasks.calling():
+                return self._unwrap(await self.session.runtime.driver().run_detached(steps))
+        except asyncio.CancelledError:
+            execution.note_cancelled(turn)
+            raise
+        finally:
+            with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+                _current.reset(token)
+            execution.running.discard(turn)
+            execution.replay.end(turn)
+
+    def _note_late_call(self) -> None:
+        """Count a call after the suspension. Park the job if the handler keeps making them."""
+        if not self.is_looping and self._detect_loop():
+            job = self.execution.job
+            error = RuntimeError(
+                f"handler {job.handler!r} keeps catching the BaseException that suspends its job, and calling again; "
+                "catch only Exception, and with tenacity, retry only on retry_if_exception_type()"
+            )
+            self.execution.park("failed", error)
+            self.is_looping = True
+            self.session.handle.log.emit(
+                "error", "suspension_caught", handler=job.handler, op_id=job.op_id, error=str(error)
+            )
+        self.on_late_call()
+
+    def _detect_loop(self) -> bool:
+        now = self.session.ctx.monotonic()
+        count, since = _late_calls.get((0, now))
+        _late_calls.set((count + 1, since))
+        if self.cancellations >= _LOOP_CANCELLATIONS and not self.is_closed:
+            self._calls_after_cancellations += 1
+        if self._calls_after_cancellations >= _LOOP_SEVERAL_CALLS:
+            return True
+        return count >= _LOOP_MANY_CALLS or (count >= _LOOP_SEVERAL_CALLS and now >= since + _LOOP_SECONDS)
+
+    def new_turn(self, *, is_async: bool) -> Turn:
+        """Return the turn for a call by the current task or thread."""
+        task = current_task()
+        is_main = (task or threading.get_ident()) == self.main
+        if not is_main:
+            self.has_branches = True
+            if task is not None:
+                self.tasks.add(task)
+        can_block = is_async or task is None
+        return Turn(is_main=is_main, is_async=is_async, can_block=can_block, started_at=self.session.ctx.monotonic())
+
+    def _enter(self, build: JobBuild, turn: Turn) -> Steps[Any]:
+        execution = self.execution
+        if self.is_closed:
+            if not execution.endings:
+                job = execution.job
+                self.session.handle.log.emit("warning", "call_dropped", handler=job.handler, op_id=job.op_id)
+            raise self._suspension()
+        steps = execution.enter(turn, build(execution, turn))
+        execution.replay.start(turn)
+        return steps
+
+    def _unwrap(self, result: Any) -> Any:
+        if isinstance(result, Suspended):
+            raise self._suspension()
+        return result
+
+    def _suspension(self) -> Suspended:
+        """Return the exception that unwinds a branch. asyncio would otherwise log it as never retrieved."""
+        self.all_tasks.note_suspension()
+        task = current_task()
+        if task is not None and task is not self.main:
+            task.add_done_callback(_ignore_exception)
+        return Suspended()
+
+    def unstarted(self) -> list[str]:
+        """Return the names of the async calls that were never awaited."""
+        return [name for name, coroutine in self.coroutines if _is_unstarted(coroutine)]
+
+    def close_unstarted(self) -> None:
+        """Close the coroutines of those calls, so that Python does not warn about them as well."""
+        for _, coroutine in self.coroutines:
+            if _is_unstarted(coroutine):
+                coroutine.close()
+
+
+class _InsideCall(msgspec.Struct, frozen=True):
+    """Marks the code of an effect, step or lookup of a job."""
+
+    sessions: Sessions
+    execution: Execution
+
+
+_current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal_job", default=None)
+_late_calls: Final[ContextVar[tuple[int, float]]] = ContextVar("journal_late_calls")
+"""The number of calls that a branch has made since its job was suspended, and the monotonic time of the first."""
+outer_call: Final[ContextVar[tuple[str, Key] | None]] = ContextVar("journal_outer_call", default=None)
+"""The kind and key of the innermost effect or step whose function or lookup is running, in a job or outside one."""
+
+
+@contextlib.contextmanager
+def inside(kind: str, key: Key) -> Iterator[None]:
+    """Set `outer_call` for a block."""
+    token = outer_call.set((kind, key))
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+            outer_call.reset(token)
+
+
+def enter_job(scope: JobScope) -> None:
+    """Make the current task or thread that of a handler. The worker gives each execution its own context."""
+    scope.main = current_task() or threading.get_ident()
+    _current.set(scope)
+    start_hiding()
+
+
+def job_scope(sessions: Sessions) -> JobScope | None:
+    """Return the current job's scope, if the job belongs to this app."""
+    scope = _current.get()
+    if isinstance(scope, JobScope) and scope.sessions is sessions and scope.pid == os.getpid():
+        return scope
+    return None
+
+
+def acting_scope(sessions: Sessions) -> JobScope | None:
+    """Act like `job_scope`, but return `None` for the end of an `around_job` hook."""
+    scope = job_scope(sessions)
+    return None if scope is None or scope.is_leaving_hooks else scope
+
+
+def caller_root(session: Session) -> int:
+    """Return the `JobRecord.root` for work that the current code starts, even in an effect, a step or a hook."""
+    current = _current.get()
+    if current is None or current.sessions.registry is not session.registry:
+        return 0
+    job = current.execution.job
+    return job.root or job.operation
+
+
+def require_job(sessions: Sessions, method: str) -> JobScope:
+    """Return the current job's scope. Raise `RuntimeError` outside a job."""
+    if scope := job_scope(sessions):
+        return scope
+    raise mark_misuse(
+        RuntimeError(f"{method}() was called outside a job; call it from a handler, not an effect or step")
+    )
+
+
+def reject_in_job(sessions: Sessions, method: str) -> None:
+    """Raise `RuntimeError` in a handler."""
+    if job_scope(sessions):
+        raise mark_misuse(
+            RuntimeError(f"{method} could deadlock inside a job; to wait for another job, use its result()")
+        )
+
+
+def reject_in_call(sessions: Sessions, method: str) -> None:
+    """Raise `RuntimeError` inside an effect, step or lookup of a job."""
+    current = _current.get()
+    if isinstance(current, _InsideCall) and current.sessions is sessions:
+        raise mark_misuse(
+            RuntimeError(
+                f"{method} inside an effect or step would hold a worker's slot and could deadlock; "
+                "call it from the handler, where it waits without a slot"
+            )
+        )
+
+
+def call(sessions: Sessions, in_job: JobBuild, direct: DirectBuild) -> Any:
+    """Run an effect or step in this thread."""
+    if scope := job_scope(sessions):
+        return scope.call(in_job)
+    try:
+        session = sessions.get()
+        with hiding():
+            return session.run(direct(session))
+    except Exception as error:
+        mark_escaped(error)
+        raise
+
+
+def call_async(sessions: Sessions, name: str, in_job: JobBuild, direct: DirectBuild) -> Coroutine[Any, Any, Any]:
+    """Return the coroutine for an effect or step."""
+    if scope := job_scope(sessions):
+        return track(scope, name, scope.call_async(in_job))
+    return _call_directly(sessions, direct)
+
+
+async def _call_directly(sessions: Sessions, direct: DirectBuild) -> Any:
+    try:
+        session = await sessions.get_async()
+        with hiding():
+            return await session.runtime.driver().run_detached(direct(session))
+    except Exception as error:
+        mark_escaped(error)
+        raise
+
+
+def track(scope: JobScope, name: str, coroutine: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:
+    """Return the coroutine of a call. The job is parked if the handler never awaits it."""
+    scope.coroutines.append((name, coroutine))
+    return coroutine
+
+
+def tracked(method: F) -> F:
+    """Decorate an async method of an object with `_sessions`, so that a job notices if it is never awaited."""
+
+    @functools.wraps(method)
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
+        coroutine = method(self, *args, **kwargs)
+        scope = acting_scope(self._sessions)
+        return coroutine if scope is None else track(scope, method.__name__, coroutine)
+
+    return cast("F", mark_async(wrapper))
+
+
+class PendingAnswer(Coroutine[Any, Any, Any]):
+    """Wraps the coroutine of a call whose answer is often used as a condition, so that `bool()` raises `TypeError`.
+
+    A plain coroutine is always true, so `if app.wait_for_async("approval"):` without `await` would always pass.
+    """
+
+    def __init__(self, method: str, coroutine: Coroutine[Any, Any, Any]) -> None:
+        self._method = method
+        self._coroutine = coroutine
+
+    def __bool__(self) -> bool:
+        raise mark_misuse(TypeError(f"{self._method}() was used as a condition without awaiting it; add await"))
+
+    def __await__(self) -> Any:
+        return self._coroutine.__await__()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)
+
+    def send(self, value: Any) -> Any:
+        """Resume the coroutine."""
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the coroutine."""
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        """Close the coroutine."""
+        self._coroutine.close()
+
+
+def current_task() -> asyncio.Task[Any] | None:
+    """Return the running asyncio task of this thread, or `None`."""
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
+def _ignore_exception(task: asyncio.Task[Any]) -> None:
+    if not task.cancelled():
+        task.exception()
+
+
+def _is_unstarted(coroutine: Any) -> bool:
+    return inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
