@@ -23,8 +23,8 @@ from benchmarks.fleet import server_cpu_seconds
 from benchmarks.jobs import SLEEP_SECONDS, Service
 from benchmarks.workloads import THREADS
 from journal._core.jobs.model.reading import JobName, find_job, handler_cursor_key, read_calls
-from journal._job_keys import key_of
-from journal._records import PRECEDING, CursorRow, LabelRecord
+from journal._format.job_index import key_of
+from journal._format.records import PRECEDING, CursorRow, LabelRecord
 from journal._runtime.handle import import_postgres
 from journal._store import Write, encode
 from journal.admin import Admin

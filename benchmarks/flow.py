@@ -16,7 +16,7 @@ from typing import Any
 from benchmarks import measure, servers
 from benchmarks.fleet import new_location
 from journal import App
-from journal._job_keys import HOLDERS, LIMITS, SATURATED, TIMERS, WAITERS
+from journal._format.job_index import HOLDERS, LIMITS, SATURATED, TIMERS, WAITERS
 from journal.admin import Admin
 from tests.support.postgres import Cluster, programs
 

@@ -11,8 +11,8 @@ from statistics import median
 import journal
 from benchmarks import workloads
 from benchmarks.measure import Options, at_most, flush_time, print_table, spread
-from journal import _records
 from journal._codec.keys import encode_key
+from journal._format.records import ACCEPTED, AT_MOST_ONCE, INTENT, PRECEDING, VIA_RUN, EffectEntry
 from journal._store import Pending, Write
 
 UNFINISHED = 100
@@ -49,15 +49,21 @@ def _fill(path: Path, size: int) -> None:
     keys, now, proof = sorted(workloads.random_keys(size)), time.time_ns(), f'"{workloads.PROOF}"'.encode()
     with journal.open(path) as j:
         store = j._store  # noqa: SLF001 - the public API has no bulk import
-        fields = (now, 1, _records.AT_MOST_ONCE, store.owner)
+        fields = (now, 1, AT_MOST_ONCE, store.owner)
         for start in range(0, size, 1000):
             records = []
             for number, key in enumerate(map(encode_key, keys[start : start + 1000]), start):
-                records.append(_records.EffectEntry(_records.INTENT, key, now, 0, *fields))
+                records.append(EffectEntry(INTENT, key, now, 0, *fields))
                 if number % (size // UNFINISHED):
                     records.append(
-                        _records.EffectEntry(
-                            _records.ACCEPTED, key, now, _records.PRECEDING, *fields, via=_records.VIA_RUN, proof=proof
+                        EffectEntry(
+                            ACCEPTED,
+                            key,
+                            now,
+                            PRECEDING,
+                            *fields,
+                            via=VIA_RUN,
+                            proof=proof,
                         )
                     )
             pending = Pending(Write(records=records))

@@ -239,7 +239,7 @@ class Process:
     def commit_jobs(self, location: str, commits: int) -> None:
         """Make commits of 64 writes, which alternately claim and complete jobs."""
         import journal
-        from journal._records import JobRecord
+        from journal._format.records import JobRecord
         from journal._store import Pending, Write, index_keys
 
         with journal.open(location) as j:

@@ -6,7 +6,7 @@ import re
 
 from journal._core.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from journal._core.jobs.model import states
-from journal._records import STATUSES, Guarantee, Phase
+from journal._format.records import STATUSES, Guarantee, Phase
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"

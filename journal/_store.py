@@ -15,15 +15,15 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
-from journal._job_keys import JOB_TABLES, TOMBSTONES, app_keys, name_key
-from journal._packing import (
+from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key
+from journal._format.packing import (
     DIGEST_BYTES as DIGEST_BYTES,
     TIME_MAX as TIME_MAX,
     digest as digest,
     encode as encode,
     pack_u64 as pack_u64,
 )
-from journal._records import (
+from journal._format.records import (
     ACCEPTED,
     CLEARED,
     INTENT,

@@ -9,7 +9,22 @@ from typing import Any, Literal, TypeVar, Unpack
 from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from journal._admin_values import (
+from journal._codec.keys import check_name, encode_key
+from journal._core.jobs.changes import cancelling, late_outcomes, messages, resuming
+from journal._core.jobs.limits import pauses
+from journal._core.jobs.model.reading import Find, JobName, find_job_at
+from journal._core.jobs.queue import schedules
+from journal._core.operator import bulk, resolution
+from journal._core.removal import erasure
+from journal._core.reports import details, failures, overview, search
+from journal._core.reports.search import check_id
+from journal._core.requests import Context, Steps
+from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
+from journal._support.sizes import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
+from journal.errors import Key, NotPerformed
+from journal.sync import Journal
+from journal.values import Accepted, LogEntry, Uncertain
+from journal.values.admin import (
     Activity,
     Applied,
     Call,
@@ -30,21 +45,6 @@ from journal._admin_values import (
     UnconfirmedRestore,
     WorkerInfo,
 )
-from journal._codec.keys import check_name, encode_key
-from journal._core.jobs.changes import cancelling, late_outcomes, messages, resuming
-from journal._core.jobs.limits import pauses
-from journal._core.jobs.model.reading import Find, JobName, find_job_at
-from journal._core.jobs.queue import schedules
-from journal._core.operator import bulk, resolution
-from journal._core.removal import erasure
-from journal._core.reports import details, failures, overview, search
-from journal._core.reports.search import check_id
-from journal._core.requests import Context, Steps
-from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
-from journal._limits import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
-from journal.errors import Key, NotPerformed
-from journal.sync import Journal
-from journal.values import Accepted, LogEntry, Uncertain
 from recovery.retry import to_seconds
 
 __all__ = [

@@ -31,13 +31,13 @@ from journal._core.operator import resolution
 from journal._core.removal import compaction, pruning
 from journal._core.reports import log_entries
 from journal._core.requests import Steps
-from journal._limits import RECONCILE_TIMEOUT_SECONDS
-from journal._records import AT_MOST_ONCE, IDEMPOTENT
+from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.attempts import AsyncSignal
 from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal._store import Reader
+from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal, open as open_sync
 from recovery import Intent, Settled

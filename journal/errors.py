@@ -1,4 +1,4 @@
-"""The library's exceptions, and internal helpers that format exceptions for records and logs.
+"""The library's exceptions.
 
 Each class needs a different response from the caller. The exceptions have their details as attributes, and can be
 pickled. Invalid arguments raise `TypeError` or `ValueError` instead.
@@ -6,30 +6,18 @@ pickled. Invalid arguments raise `TypeError` or `ValueError` instead.
 
 from __future__ import annotations
 
-import re
-import time
-import traceback
-from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
-from journal._limits import OLDEST_FORMAT_VERSION, TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
-from journal._masking import escape, mask_credentials
+from journal._support.redaction import mask_credentials, safe_str
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 
 Key = str | UUID | tuple[str | int | UUID, ...]
 """An effect's identity: a string, or a non-empty tuple of strings and integers.
 
 A `UUID` is treated as its string form.
 """
-
-E = TypeVar("E", bound=BaseException)
-
-_MISUSE: Final = "_journal_misuse"
-_UNSENT: Final = "_journal_unsent"
-_ESCAPED_AT: Final = "_journal_escaped_at"
-_LIBRARY_DIRECTORY: Final = __file__.removesuffix("errors.py")
-_CHAINED_ERRORS_MAX: Final = 20
 
 StoredKey = str | tuple[str | int, ...]
 """A key as the journal returns it, with each `UUID` converted to a string."""
@@ -50,7 +38,7 @@ class NotPerformed(Exception):  # noqa: N818 - reports an outcome, not an error
 
     def __init__(self, *why: object) -> None:
         super().__init__(*why)
-        self.why = _safe_str(why[0]) if why else ""
+        self.why = safe_str(why[0]) if why else ""
 
 
 class RetryAfter(NotPerformed):
@@ -806,143 +794,3 @@ class JournalUnavailableError(_HandleError):
     def __str__(self) -> str:
         result = "the write may have been committed; " if self.may_have_committed else ""
         return f"journal {self.path!r} is unavailable: {self.reason}; {result}{self.advice}"
-
-
-def error_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
-    """Format an exception as `Type: text`, with secrets removed, so that it can be stored or logged.
-
-    Excluded arguments, URLs and common forms of credentials are masked first. Then `redact`, the application's own
-    function, can remove more. If that raises or does not return a string, only the type is returned. The result has at
-    most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8.
-    """
-    name = type(error).__name__
-    text = mask_credentials(_safe_str(error)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
-    if any(type(one).__module__.startswith("journal.") for one in (error, error.__cause__)):
-        # The path of a rejected value is for the caller only, because its map keys may be content.
-        text = re.sub(r"\$(?:\.[\w-]+|\[[\d.]+\])+", lambda path: re.sub(r"\.[\w-]+", "[...]", path[0]), text)
-    if redact is not None:
-        try:
-            text = str.__str__(redact(text))
-        except Exception:  # noqa: BLE001 - a faulty callback must not prevent an outcome from being recorded
-            text = ""
-    # Truncate last, because the patterns might not match a truncated credential.
-    return (f"{name}: {text}" if text else name).encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
-
-
-def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
-    """Format an exception's traceback as Python does, but with secrets removed, so that it can be stored or logged.
-
-    Each message is cleaned by `error_text`, and escaped so that it cannot start a line. Source lines, local values and
-    the frames of this library are left out. If the text is longer than `TRACEBACK_CHARS_MAX` characters, its middle is
-    cut.
-    """
-    text = "\n".join(map(escape, _format_chain(error, redact, set())))
-    if len(text) <= TRACEBACK_CHARS_MAX:
-        return text
-    cut = "\n  [...] "
-    half = (TRACEBACK_CHARS_MAX - len(cut)) // 2
-    return text[:half] + cut + text[-half:]
-
-
-def _format_chain(error: BaseException, redact: Callable[[str], str] | None, seen: set[int]) -> list[str]:
-    if id(error) in seen or len(seen) >= _CHAINED_ERRORS_MAX:
-        return []
-    seen.add(id(error))
-    lines = []
-    context = None if error.__suppress_context__ else error.__context__
-    if error.__cause__ is not None and (earlier := _format_chain(error.__cause__, redact, seen)):
-        lines += [*earlier, "", "The above exception was the direct cause of the following exception:", ""]
-    elif isinstance(context, Exception) and (earlier := _format_chain(context, redact, seen)):
-        lines += [*earlier, "", "During handling of the above exception, another exception occurred:", ""]
-    lines.append("Traceback (most recent call last):")
-    for frame, line in traceback.walk_tb(error.__traceback__):
-        if not frame.f_code.co_filename.startswith(_LIBRARY_DIRECTORY):
-            lines.append(f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}')
-    lines.append(error_text(error, redact))
-    for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
-        lines += [f"  | {line}" for line in _format_chain(member, redact, seen)]
-    return lines
-
-
-def mark_misuse(error: E) -> E:
-    """Mark an exception as caused by a wrong use of this library, and return it.
-
-    A retry cannot fix such an error, so a job that raises it is parked at once.
-    """
-    vars(error)[_MISUSE] = True
-    return error
-
-
-def is_misuse(error: BaseException) -> bool:
-    """Return whether an exception was marked as a wrong use of this library, which a retry cannot fix."""
-    return _MISUSE in vars(error)
-
-
-def mark_unsent(error: E) -> E:
-    """Mark an exception as a misuse that was found before an effect sent anything, and return it."""
-    vars(error)[_UNSENT] = True
-    return mark_misuse(error)
-
-
-def is_not_performed(error: BaseException) -> bool:
-    """Return whether an exception from an effect's function proves that the attempt did nothing."""
-    return (isinstance(error, NotPerformed) or _UNSENT in vars(error)) and not is_nested(error)
-
-
-def mark_escaped(error: E) -> E:
-    """Mark an exception that an effect or step is about to raise to its caller, and return it.
-
-    If the caller is itself an effect, `is_nested` can then tell that the exception is not the caller's own.
-    """
-    vars(error)[_ESCAPED_AT] = time.perf_counter()
-    return error
-
-
-def unmark_if_older(error: BaseException, started: float) -> None:
-    """Remove the mark of `mark_escaped` from an exception if it was set before the current call began.
-
-    Code can raise the same exception object twice, and the old mark would then be wrong. `started` is the
-    `time.perf_counter()` value at which the call began.
-    """
-    if vars(error).get(_ESCAPED_AT, started) < started:
-        vars(error).pop(_ESCAPED_AT, None)
-
-
-def is_nested(error: BaseException) -> bool:
-    """Return whether an exception from an effect or lookup really came from another effect or step that it called.
-
-    Such an exception does not prove that the outer effect did nothing, because that may have acted before the inner
-    call.
-    """
-    return _ESCAPED_AT in vars(error)
-
-
-def is_negative_answer(error: BaseException) -> bool:
-    """Return whether an exception from a `reconcile` lookup means that the effect did not happen.
-
-    That is true for the lookup's own `NotPerformed`, but not for `RetryAfter`.
-    """
-    return isinstance(error, NotPerformed) and not isinstance(error, RetryAfter) and not is_nested(error)
-
-
-_AFTER_ACTION: Final = "_journal_after_action"
-
-
-def mark_after_action(error: BaseException) -> None:
-    """Mark an exception that an effect raised after its request had succeeded.
-
-    The exception then does not count as proof that nothing happened, even if its type is listed in `not_performed`.
-    """
-    vars(error)[_AFTER_ACTION] = True
-
-
-def is_after_action(error: BaseException) -> bool:
-    """Return whether an exception was marked as raised by an effect whose request had already succeeded."""
-    return _AFTER_ACTION in vars(error)
-
-
-def _safe_str(value: object) -> str:
-    try:
-        return str.__str__(str(value))
-    except Exception:  # noqa: BLE001 - an application's __str__ may raise anything
-        return "<str() failed>"

@@ -28,12 +28,12 @@ from journal._core.removal import compaction, pruning
 from journal._core.reports import log_entries
 from journal._core.requests import Steps
 from journal._core.validation import check_bool
-from journal._limits import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
-from journal._records import AT_MOST_ONCE, IDEMPOTENT
+from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle, JournalBase
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Reader
+from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
 from journal.errors import Key, NotPerformed
 from recovery import Intent, Settled
 from recovery.retry import Duration

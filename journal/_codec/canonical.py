@@ -20,7 +20,7 @@ from journal._codec.depth import TOO_DEEP
 from journal._codec.encoding import Encoder
 from journal._codec.errors import Path, ValueRejectedError, key_path
 from journal._codec.types import field_values, is_pydantic, model_fields, struct_tag
-from journal._limits import VALUE_DEPTH_MAX
+from journal._support.sizes import VALUE_DEPTH_MAX
 
 encode_sorted: Final = msgspec.json.Encoder(order="deterministic").encode
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)

@@ -15,7 +15,7 @@ import msgspec
 
 from journal._codec.errors import ValueRejectedError
 from journal._codec.types import SCALARS, model_fields
-from journal._limits import VALUE_DEPTH_MAX
+from journal._support.sizes import VALUE_DEPTH_MAX
 
 TOO_DEEP: Final = f"value is nested deeper than {VALUE_DEPTH_MAX} levels"
 

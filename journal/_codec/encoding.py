@@ -14,7 +14,7 @@ import msgspec
 from journal._codec import types as codec_types
 from journal._codec.depth import TOO_DEEP
 from journal._codec.errors import SECRET_PROBLEM, Path, ValueRejectedError, format_path, key_path, rejected
-from journal._limits import VALUE_DEPTH_MAX
+from journal._support.sizes import VALUE_DEPTH_MAX
 from journal.values import Cursor
 
 EncodeHook = Callable[[Any], Any]

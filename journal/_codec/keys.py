@@ -16,7 +16,7 @@ import reprlib
 from typing import Final
 from uuid import UUID
 
-from journal._limits import KEY_BYTES_MAX, TUPLE_BYTES_MAX
+from journal._support.sizes import KEY_BYTES_MAX, TUPLE_BYTES_MAX
 from journal.errors import Key, StoredKey
 
 _STRING: Final = b"\x01"

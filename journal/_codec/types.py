@@ -30,7 +30,7 @@ import msgspec
 from msgspec import inspect
 
 from journal._codec.errors import Path
-from journal._imports import import_late
+from journal._support.imports import import_late
 
 JSON_SCALARS: Final = frozenset({types.NoneType, bool, int, float, str})
 TEXT_TYPES: Final = (bytes, bytearray, memoryview, Decimal, UUID, dt.datetime, dt.date, dt.time, dt.timedelta)

@@ -11,7 +11,7 @@ from functools import partial
 from operator import methodcaller
 from typing import Any, Final
 
-from journal import _records, _store, errors
+from journal import _store, errors
 from journal._codec.keys import decode_key
 from journal._core import requests
 from journal._core.effects import ledger
@@ -19,6 +19,7 @@ from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading, tombstones
 from journal._core.log.hooks import Hooks
 from journal._core.validation import check_function, check_int, check_stream, is_coroutine_function
+from journal._format import records
 from journal.values import Committed, Cursor
 from recovery import Intent, Settled
 from recovery.walker import ANSWERS, Operation, PlannedEffect, Status, Walker
@@ -122,7 +123,7 @@ class _Recovery(Walker):
 
     def prepare(self, intent: Intent, position: int) -> EffectCall:
         is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
-        return new_call(self._ctx, intent, _records.IDEMPOTENT if is_repeatable else _records.AT_MOST_ONCE, position)
+        return new_call(self._ctx, intent, records.IDEMPOTENT if is_repeatable else records.AT_MOST_ONCE, position)
 
     def prefetch(self, operations: list[Operation]) -> requests.Steps[None]:
         if self._unfinished is None:
@@ -140,7 +141,7 @@ class _Recovery(Walker):
             rows = yield requests.Read(methodcaller("get", [effect.call.row_key for effect in effects]), is_long=True)
             for effect, row in zip(effects, rows, strict=True):
                 if row is not None:
-                    if row.record.phase is _records.ACCEPTED and not effect.call.mismatch(row.record):
+                    if row.record.phase is records.ACCEPTED and not effect.call.mismatch(row.record):
                         effect.is_accepted = True
                     else:
                         effect.call.hint = row
@@ -155,7 +156,7 @@ class _Recovery(Walker):
             if row.problem is None:
                 keys[int.from_bytes(row.key[1:9])].append(row.value)
                 self._passed.add(row.key)
-        for row in ledger.scan_phases(reader, _records.INTENT, _records.FAILED) if self._finds_orphans else ():
+        for row in ledger.scan_phases(reader, records.INTENT, records.FAILED) if self._finds_orphans else ():
             if row.problem is None and ledger.may_have_happened(row.record):
                 for link in (row.record.operation, decode_key(row.record.key)[:3]):
                     keys[link].append(row.record.key)
@@ -174,7 +175,7 @@ class _Recovery(Walker):
             return Status("new")
         if state.record.phase not in ledger.SETTLED or call.mismatch(state.record):
             return Status("unfinished", record)
-        return Status("reused") if state.record.phase is _records.ACCEPTED else _uncertain(call, state)
+        return Status("reused") if state.record.phase is records.ACCEPTED else _uncertain(call, state)
 
     def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> requests.Steps[_store.Row]:
         call: EffectCall = effect.call
@@ -184,7 +185,7 @@ class _Recovery(Walker):
     def status_of(self, effect: PlannedEffect, state: _store.Row) -> Status:
         call: EffectCall = effect.call
         call.following = None
-        return _uncertain(call, state) if state.record.phase is _records.UNCERTAIN else Status(call.how)
+        return _uncertain(call, state) if state.record.phase is records.UNCERTAIN else Status(call.how)
 
     def status_of_error(self, effect: PlannedEffect, error: Exception) -> requests.Steps[Status]:
         if isinstance(error, requests.CallbackError):
@@ -289,6 +290,6 @@ def _matches_tombstone(call: EffectCall) -> requests.Steps[bool]:
 def _uncertain(call: EffectCall, state: _store.Row) -> Status:
     record = ledger.record_of(state)
     error = (
-        errors.EffectUnresolvedError(call.key, "uncertain", record) if call.guarantee is _records.IDEMPOTENT else None
+        errors.EffectUnresolvedError(call.key, "uncertain", record) if call.guarantee is records.IDEMPOTENT else None
     )
     return Status("uncertain", record, error)

@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._codec.payloads import Codec
-from journal._records import EffectEntry, Guarantee, OutboxRow
+from journal._format.records import EffectEntry, Guarantee, OutboxRow
 from journal._store import Basis, Decision, Reader, Store, Write
 from journal.errors import Key
 

@@ -11,7 +11,7 @@ from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
 from typing import Any, Final
 
 from journal._codec.keys import check_name
-from journal._limits import REASON_BYTES_MAX, STREAM_BYTES_MAX
+from journal._support.sizes import REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import NotPerformed
 from recovery.retry import Duration, to_seconds
 

@@ -24,7 +24,8 @@ from journal._runtime.handle import CALLBACK_THREADS_MAX, Handle
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, ThreadCall, call_on_loop, discard_result
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import JournalClosedError, JournalError, mark_escaped
+from journal._support.marks import mark_escaped
+from journal.errors import JournalClosedError, JournalError
 
 T = TypeVar("T")
 

@@ -13,10 +13,11 @@ import msgspec
 
 from journal._codec.keys import decode_key
 from journal._core.effects import ledger
-from journal._records import EffectEntry
+from journal._format.records import EffectEntry
 from journal._runtime.singleflight import RunningAttempt, current_scope, enclosing_calls
 from journal._runtime.threads import LoopWakeup
-from journal.errors import StoredKey, mark_misuse
+from journal._support.marks import mark_misuse
+from journal.errors import StoredKey
 from recovery.retry import Duration, to_seconds
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 import msgspec
 
-from journal import _records, _store
+from journal import _store
 from journal._codec.keys import encode_key
 from journal._codec.payloads import Codec
 from journal._core.effects import late
@@ -25,8 +25,7 @@ from journal._core.jobs.changes import late_outcomes, messages
 from journal._core.log import hooks
 from journal._core.requests import Context
 from journal._core.validation import check_bool, check_function, check_int, check_time
-from journal._imports import import_late
-from journal._limits import MAP_BYTES_MAX, MAP_BYTES_MIN
+from journal._format import records
 from journal._runtime.group_commit import GroupCommit
 from journal._runtime.logs import EventLog, check_logger
 from journal._runtime.singleflight import SingleFlight
@@ -34,6 +33,8 @@ from journal._runtime.state_cache import StateCache
 from journal._runtime.threads import BoundedPool, ThreadCall, ThreadPool, Wakeup
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.memory import MemoryStore
+from journal._support.imports import import_late
+from journal._support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal.errors import (
     CorruptRecordError,
     JournalClosedError,
@@ -170,10 +171,10 @@ class Handle:
         try:
             for row in _store.scan_all(self.store, _store.OPEN):
                 is_own = (
-                    row.problem is None and row.record.phase is _records.INTENT and row.record.owner == self.store.owner
+                    row.problem is None and row.record.phase is records.INTENT and row.record.owner == self.store.owner
                 )
                 if is_own and _store.EFFECTS + _store.shorten(row.record.key) not in self.in_flight.calls:
-                    release = follow(row, _records.RELEASED, self.ctx.now(), reason="outcome-unrecorded")
+                    release = follow(row, records.RELEASED, self.ctx.now(), reason="outcome-unrecorded")
                     late.postpone(self.ctx, row.record, release)
         except JournalError:
             self._may_have_lost_outcomes = True
@@ -264,19 +265,19 @@ class Handle:
         result: T = await threads.run(read_in_turn)
         return result
 
-    def enqueue(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
+    def enqueue(self, connection: Any, entries: list[records.OutboxRow]) -> list[int]:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert
         return [insert(self.store, connection, self._with_trace(entry)) for entry in entries]
 
-    async def enqueue_async(self, connection: Any, entries: list[_records.OutboxRow]) -> list[int]:
+    async def enqueue_async(self, connection: Any, entries: list[records.OutboxRow]) -> list[int]:
         """Act like `enqueue` on an asyncio connection."""
         self._check_outbox(connection)
         insert = import_postgres("outbox").insert_async
         return [await insert(self.store, connection, self._with_trace(entry)) for entry in entries]
 
-    def _with_trace(self, entry: _records.OutboxRow) -> _records.OutboxRow:
+    def _with_trace(self, entry: records.OutboxRow) -> records.OutboxRow:
         return msgspec.structs.replace(entry, trace=self.log.current_trace())
 
     def _check_outbox(self, connection: Any) -> None:
@@ -294,13 +295,13 @@ class Handle:
         map_bytes, used_bytes, file_bytes = self.store.sizes()
         return Stats(
             journal_id=self.store.journal_id,
-            format_version=_records.FORMAT_VERSION,
+            format_version=records.FORMAT_VERSION,
             head=self.store.head(),
             operations=count(_store.IDENTITIES),
             streams=count(_store.STREAMS),
-            effects=count(_store.EFFECTS) + count(_store.OPEN) - count(phase_prefix(_records.CLEARED)),
-            unfinished=count(_store.OPEN) + count(phase_prefix(_records.FAILED)),
-            uncertain=count(phase_prefix(_records.UNCERTAIN)),
+            effects=count(_store.EFFECTS) + count(_store.OPEN) - count(phase_prefix(records.CLEARED)),
+            unfinished=count(_store.OPEN) + count(phase_prefix(records.FAILED)),
+            uncertain=count(phase_prefix(records.UNCERTAIN)),
             steps=count(_store.STEPS),
             cursors=count(_store.CURSORS),
             map_bytes=map_bytes,

@@ -11,23 +11,39 @@ from typing import Any, Final
 
 import structlog  # Not on first use: a child that is forked during an import would deadlock on the import lock.
 
-from journal import _records
 from journal._codec.keys import decode_key, encode_key, key_text
 from journal._core.reports.log_entries import app_event, describe
-from journal._masking import escape
+from journal._format.records import (
+    ACCEPTED,
+    INTENT,
+    AppRecord,
+    CompactionRecord,
+    EffectEntry,
+    EventRecord,
+    JobRecord,
+    LogRecord,
+    OperationRecord,
+    Phase,
+    ReplicaRecord,
+    ResetRecord,
+    StepRecord,
+    TombstoneRecord,
+    kind_of,
+)
 from journal._store import Receipt
+from journal._support.redaction import escape
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 
 _LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 EFFECT_EVENTS: Final = {
-    _records.Phase.INTENT: ("info", "effect_intended"),
-    _records.Phase.ACCEPTED: ("info", "effect_accepted"),
-    _records.Phase.UNCERTAIN: ("warning", "effect_uncertain"),
-    _records.Phase.FAILED: ("warning", "effect_failed"),
-    _records.Phase.RELEASED: ("warning", "effect_unresolved"),
-    _records.Phase.CLEARED: ("info", "effect_cleared"),
-    _records.Phase.LATE: ("warning", "effect_reported_late"),
+    Phase.INTENT: ("info", "effect_intended"),
+    Phase.ACCEPTED: ("info", "effect_accepted"),
+    Phase.UNCERTAIN: ("warning", "effect_uncertain"),
+    Phase.FAILED: ("warning", "effect_failed"),
+    Phase.RELEASED: ("warning", "effect_unresolved"),
+    Phase.CLEARED: ("info", "effect_cleared"),
+    Phase.LATE: ("warning", "effect_reported_late"),
 }
 
 
@@ -64,24 +80,20 @@ class EventLog:
         records = receipt.write.records
         if not self.is_enabled(logging.INFO):
             for record in records:
-                if (
-                    type(record) is _records.EffectEntry
-                    and record.phase is not _records.INTENT
-                    and record.phase is not _records.ACCEPTED
-                ):
+                if type(record) is EffectEntry and record.phase is not INTENT and record.phase is not ACCEPTED:
                     break
-                if type(record) in (_records.JobRecord, _records.EventRecord) and getattr(record, "error", None):
+                if type(record) in (JobRecord, EventRecord) and getattr(record, "error", None):
                     break
             else:
                 return
         sequence = receipt.sequence
         for index, record in enumerate(records):
             level, event, fields = _describe(record, sequence, milliseconds(seconds))
-            if type(record) is _records.OperationRecord:
+            if type(record) is OperationRecord:
                 sequence += 1
                 if receipt.write.traces is not None:
                     fields.update(via="outbox", traceparent=receipt.write.traces[record.op_id] or None)
-            self.emit(level, event, position=receipt.position + index, **fields, kind=_records.kind_of(record))
+            self.emit(level, event, position=receipt.position + index, **fields, kind=kind_of(record))
 
     def failed(self, error: BaseException) -> None:
         """Log an exception if it is a storage failure."""
@@ -97,32 +109,32 @@ def milliseconds(seconds: float | None) -> float | None:
     return None if seconds is None else round(seconds * 1_000, 3)
 
 
-def _describe(record: _records.LogRecord, sequence: int, elapsed_ms: float | None) -> tuple[str, str, dict[str, Any]]:
-    if isinstance(record, _records.AppRecord):
+def _describe(record: LogRecord, sequence: int, elapsed_ms: float | None) -> tuple[str, str, dict[str, Any]]:
+    if isinstance(record, AppRecord):
         fields = describe(record)
-        return *app_event(_records.kind_of(record), fields), fields
+        return *app_event(kind_of(record), fields), fields
     match record:
-        case _records.EffectEntry():
+        case EffectEntry():
             return *EFFECT_EVENTS[record.phase], {
                 "key": decode_key(record.key),
                 "attempt": record.attempts,
                 "via": record.via and record.via.label,
                 "reason": record.reason,
                 "error": record.error,
-                "elapsed_ms": None if record.phase is _records.INTENT else elapsed_ms,
+                "elapsed_ms": None if record.phase is INTENT else elapsed_ms,
             }
-        case _records.OperationRecord():
+        case OperationRecord():
             fields = {"stream": record.stream, "sequence": sequence, "op_id": record.op_id, "actor": record.actor}
             return "info", "operation_committed", fields
-        case _records.StepRecord():
+        case StepRecord():
             return "info", "step_recorded", {"key": decode_key(record.key), "elapsed_ms": elapsed_ms}
-        case _records.CompactionRecord():
+        case CompactionRecord():
             return "info", "stream_compacted", {"stream": record.stream, "floor": record.through}
-        case _records.ResetRecord():
+        case ResetRecord():
             return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
-        case _records.ReplicaRecord():
+        case ReplicaRecord():
             return "info", "replica_bound", {"stream": record.stream, "replica": record.replica, "actor": record.actor}
-        case _records.TombstoneRecord():
+        case TombstoneRecord():
             return "info", "tombstones_recorded", {"count": len(record.tombstones)}
     raise AssertionError(f"{type(record).__name__} is never appended")
 

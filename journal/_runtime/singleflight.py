@@ -17,14 +17,9 @@ from typing import Final
 import msgspec
 
 from journal._core.requests import Acquire, CallbackError
-from journal._records import EffectEntry
-from journal.errors import (
-    EffectConflictError,
-    EffectInFlightError,
-    JournalClosedError,
-    mark_after_action,
-    unmark_if_older,
-)
+from journal._format.records import EffectEntry
+from journal._support.marks import mark_after_action, unmark_if_older
+from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
 
 
 class InFlightCall(msgspec.Struct, eq=False):

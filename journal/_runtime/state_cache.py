@@ -7,7 +7,7 @@ from collections import OrderedDict
 from typing import Final
 
 from journal._core.log.hooks import State
-from journal._limits import VALUE_BYTES_MAX
+from journal._support.sizes import VALUE_BYTES_MAX
 
 STATES_MAX: Final = 4_096
 """The maximum number of cached states. An evicted state is rebuilt from its snapshot and the later operations."""

@@ -16,7 +16,8 @@ from journal._runtime.driver import Driver, reconcile_timed_out, rejecting_late_
 from journal._runtime.singleflight import InFlightCall, current_scope
 from journal._runtime.threads import WAIT_SECONDS_MAX, ThreadCall, Wakeup
 from journal._store import Decision, Pending, Receipt, Write
-from journal.errors import EffectInFlightError, mark_escaped
+from journal._support.marks import mark_escaped
+from journal.errors import EffectInFlightError
 
 T = TypeVar("T")
 

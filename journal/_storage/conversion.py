@@ -15,7 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _records as records, _store
+from journal import _store
+from journal._format import records
 from journal._storage.verify import LogItem
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from journal import _store
-from journal._records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
+from journal._format.records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
 from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
 from journal.errors import JournalClosedError
 from journal.values import Finding

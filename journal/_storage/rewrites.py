@@ -12,7 +12,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from journal._records import LogRecord, PrunedRecord
+from journal._format.records import LogRecord, PrunedRecord
 from journal._store import index_keys
 
 Rewrites = Sequence[tuple[int, LogRecord]]

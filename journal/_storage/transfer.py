@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Final, Protocol
 
-from journal._records import Header, MoveRow
+from journal._format.records import Header, MoveRow
 from journal._storage.verify import PAGE_ROWS, LogItem
 from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Row, prefix_end
 from journal.errors import CorruptRecordError, JournalUnavailableError

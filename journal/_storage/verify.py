@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
-from journal import _records, _store
+from journal import _store
+from journal._format import records
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -43,7 +44,7 @@ class Verifier(ABC):
         """Yield the whole log."""
 
     @abstractmethod
-    def record_at(self, position: int) -> _records.LogRecord | None:
+    def record_at(self, position: int) -> records.LogRecord | None:
         """Return the record at a positive position, if it is readable."""
 
     @abstractmethod
@@ -88,14 +89,14 @@ class Verifier(ABC):
                 yield Finding("log", position, record)
                 link, last = b"", position
                 continue
-            if kind is _records.OperationRecord:
+            if kind is records.OperationRecord:
                 expected = _store.chain(link, position, record)
                 streams[record.stream] = (position, record.sequence)
                 if not record.payload:
-                    self._dropped |= {} if _records.is_erased(record) else {record.stream: position}
+                    self._dropped |= {} if records.is_erased(record) else {record.stream: position}
                 elif _store.digest(record.payload) != record.payload_hash:
                     yield Finding("log", position, "its payload does not match its hash")
-            elif kind is _records.PrunedRecord:
+            elif kind is records.PrunedRecord:
                 expected = stored  # the digest of the record that it replaced
                 if record.first != last + 1:
                     yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
@@ -104,12 +105,12 @@ class Verifier(ABC):
                 expected = _store.digest(link + _store.pack_u64(position) + body)
                 if (previous := _store.superseded(position, record)) and live.pop(previous, None) is None:
                     self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in self._keys_at(previous)])
-                if kind is _records.ResetRecord:
+                if kind is records.ResetRecord:
                     streams[record.stream] = (position, 0)
-                elif kind is _records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
+                elif kind is records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
                     self._dropped.pop(record.stream, None)
             # An erased record keeps its old digest. That of an operation does not cover its payload.
-            if link and expected != stored and (kind is _records.OperationRecord or not _records.is_erased(record)):
+            if link and expected != stored and (kind is records.OperationRecord or not records.is_erased(record)):
                 yield Finding("log", position, "its digest does not follow from the previous record")
             link, last = stored, position
             live[position] = _store.index_keys(record)

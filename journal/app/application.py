@@ -22,7 +22,7 @@ from journal._core.jobs.running.branches import Turn
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
-from journal._records import STATUSES
+from journal._format.records import STATUSES
 from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS

@@ -16,8 +16,8 @@ from journal._core.jobs.model.topics import event_topic
 from journal._core.jobs.queue import intake
 from journal._core.jobs.queue.claims import Claim
 from journal._core.jobs.running.execution import CODE_REASONS, Execution
-from journal._job_keys import topics_of
-from journal._records import UNFINISHED, JobRecord
+from journal._format.job_index import topics_of
+from journal._format.records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row
 from journal.app.session import Session, Sessions
 from journal.app.worker.runner import Runner

@@ -18,11 +18,12 @@ import msgspec
 from journal._core.jobs.running.branches import Turn
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
-from journal._masking import hiding, start_hiding
+from journal._support.marks import mark_escaped, mark_misuse
+from journal._support.redaction import hiding, start_hiding
 from journal.app.session import Session, Sessions
 from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks
-from journal.errors import Key, mark_escaped, mark_misuse
+from journal.errors import Key
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 

@@ -24,16 +24,17 @@ from journal._core.jobs.running.retries import RunTimeoutError
 from journal._core.jobs.running.step_calls import JobStep
 from journal._core.requests import Context, Log, Steps
 from journal._core.validation import check_function, wrapped_by
-from journal._limits import VALUE_BYTES_MAX
-from journal._masking import hide
-from journal._records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
+from journal._format.records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
 from journal._store import Row
+from journal._support.marks import mark_misuse
+from journal._support.redaction import hide
+from journal._support.sizes import VALUE_BYTES_MAX
 from journal.app import context
 from journal.app.options import Limit, optional_seconds
 from journal.app.registry import Registry
 from journal.app.session import Session, Sessions
 from journal.app.signatures import Function, is_async, mark_async
-from journal.errors import Key, NotPerformed, mark_misuse
+from journal.errors import Key, NotPerformed
 from recovery import Intent
 from recovery.retry import to_seconds
 

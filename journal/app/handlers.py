@@ -15,7 +15,6 @@ from uuid import UUID
 
 import msgspec
 
-from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
 from journal._core.jobs.changes import cancelling, messages, resuming
@@ -29,14 +28,16 @@ from journal._core.jobs.running.submissions import Item, Submitter
 from journal._core.log import outbox
 from journal._core.requests import Read, Steps
 from journal._core.validation import check_bool, check_iterable
-from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX
-from journal._records import CallKind, EventRecord, JobRecord, OutboxRow
+from journal._format import job_index as keys
+from journal._format.records import CallKind, EventRecord, JobRecord, OutboxRow
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, Wakeup
 from journal._store import Reader, Row, Write
+from journal._support.marks import mark_misuse
+from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX
 from journal.app import context
 from journal.app.session import Session, Sessions
 from journal.app.signatures import Function
-from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError, mark_misuse
+from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError
 from journal.values import JobInfo
 from recovery.retry import Duration, to_seconds
 

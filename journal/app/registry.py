@@ -13,7 +13,7 @@ from journal._core.jobs.model.declarations import HandlerSpec, LimitUse, Policy,
 from journal._core.log.schemas import Schema
 from journal._core.removal.retention import Periods
 from journal._core.requests import Context
-from journal._records import EffectRow
+from journal._format.records import EffectRow
 from journal.app.options import Limit
 from journal.app.signatures import Function
 from journal.values import JobInfo

@@ -15,8 +15,8 @@ from itertools import islice
 from typing import Final
 
 from journal._core.jobs.model.declarations import POLL_SECONDS
-from journal._job_keys import JOBS, key_of
-from journal._records import FINISHED, JobRecord
+from journal._format.job_index import JOBS, key_of
+from journal._format.records import FINISHED, JobRecord
 from journal._runtime.handle import Handle
 from journal._runtime.threads import ThreadCall
 from journal._store import Reader, Row

@@ -19,16 +19,17 @@ from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.reading import info_of
 from journal._core.jobs.queue import intake, schedules
 from journal._core.requests import Steps
-from journal._records import JobRecord, OutboxRow
+from journal._format.records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
 from journal._store import CLOSED, RESTORED_KEY, Decision, Row
+from journal._support.redaction import error_text
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
 from journal.app.results import Waiters
-from journal.errors import CorruptRecordError, error_text
+from journal.errors import CorruptRecordError
 from journal.sync import Journal
 from journal.values import JobInfo
 

@@ -11,7 +11,7 @@ import os
 import signal
 import sys
 
-from journal import _platform
+from journal._support import processes
 
 __all__ = ["main"]
 
@@ -22,7 +22,7 @@ EXIT_INTERRUPTED = 128 + signal.SIGINT
 
 def main() -> None:
     """Run the command line and exit with 0 for success, 1 if the command found a problem, or 2 for an error."""
-    _platform.set_sigpipe(signal.SIG_DFL)  # Exit quietly on a broken pipe, as in `journal log | head`.
+    processes.set_sigpipe(signal.SIG_DFL)  # Exit quietly on a broken pipe, as in `journal log | head`.
     _prepare_streams()
     try:
         from journal.cli.app import app  # noqa: PLC0415 - the extra may be missing
@@ -47,7 +47,7 @@ def main() -> None:
         finally:
             sys.stdout.flush()  # Detect write errors while they can still be reported.
     except OSError as error:  # The commands handle errors from the journal's own files.
-        if not _platform.is_broken_pipe(error):
+        if not processes.is_broken_pipe(error):
             print(
                 f"journal: cannot write output: {error}; any changes to the journal remain committed", file=sys.stderr
             )

@@ -13,7 +13,7 @@ from typing import Annotated, Any, TextIO
 import structlog
 import typer
 
-from journal import _platform
+from journal._support import files
 from journal.admin import Admin
 from journal.cli.common import JSON_ERRORS, JournalPath, fail, open_journal
 
@@ -74,7 +74,7 @@ def open_admin(
 def _open_log(path: Path) -> Iterator[TextIO]:
     """Open a file for appending. A new file gets mode 0600, because log events have keys and error texts."""
     try:
-        file = open(path, "a", encoding="utf-8", opener=_platform.open_file)  # noqa: SIM115 - closed below
+        file = open(path, "a", encoding="utf-8", opener=files.open_file)  # noqa: SIM115 - closed below
     except OSError as error:
         fail(f"cannot open {path}: {error.strerror}; pass another file to --log")
     try:

@@ -23,10 +23,10 @@ import typer
 from journal import Journal, JournalError, LogEntry
 from journal._codec.keys import key_text
 from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
+from journal._support.redaction import error_text
 from journal.cli import common
 from journal.cli.progress import ProgressCallback, ignore_progress, progress
 from journal.cli.worker import import_app
-from journal.errors import error_text
 
 EVENTS: Final = {
     "operation": "operation_committed",

@@ -23,14 +23,14 @@ from rich.text import Text
 
 import journal
 from journal import Journal, JournalError, Key
-from journal._masking import escape as escape
-from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
-from journal._text import (
+from journal._codec.text import (
     format_count as format_count,
     format_duration as format_duration,
     format_key as format_key,
     format_time as format_time,
 )
+from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
+from journal._support.redaction import escape as escape
 from journal.admin import Traceback
 from journal.cli import EXIT_USAGE
 

@@ -9,7 +9,7 @@ import typer
 from msgspec.structs import replace
 
 from journal import JobInfo, JobNotFoundError
-from journal._text import parse_labels
+from journal._codec.text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
 from journal.cli.progress import progress

@@ -10,7 +10,8 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from journal import LogEntry, _platform
+from journal import LogEntry
+from journal._support import processes
 from journal.cli import common
 
 
@@ -25,7 +26,7 @@ def log(
 ) -> None:
     """Print the journal's raw records, oldest first."""
     if follow:
-        threading.Thread(target=_platform.exit_on_broken_pipe, daemon=True).start()
+        threading.Thread(target=processes.exit_on_broken_pipe, daemon=True).start()
     normal_exits = [KeyboardInterrupt] if follow else []
     with common.open_journal(path) as j, contextlib.suppress(*normal_exits):
         while True:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from journal._records import FORMAT_VERSION
+from journal._format.records import FORMAT_VERSION
 from journal._runtime import locations
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal.cli import common

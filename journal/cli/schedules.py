@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
-from journal._text import format_schedule
+from journal._codec.text import format_schedule
 from journal.admin import Admin, ScheduleStatus
 from journal.cli import actions, common
 

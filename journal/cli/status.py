@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from journal._text import format_bounds
+from journal._codec.text import format_bounds
 from journal.admin import Admin, EffectDetail, FailureGroup, LimitStatus, Status, WorkerInfo
 from journal.cli import common
 from journal.cli.backup import describe_restore

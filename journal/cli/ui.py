@@ -11,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from journal import _platform
+from journal._support import processes
 from journal.cli import common
 from journal.cli.actions import Actor, LogFile, open_admin
 from journal.ui import LOOPBACK_HOSTS, create_app
@@ -65,7 +65,7 @@ def ui(
             common.print_line(url)
         sys.stdout.flush()
         # A browser that disconnects must not end the process.
-        stack.callback(_platform.set_sigpipe, _platform.set_sigpipe(signal.SIG_IGN))
+        stack.callback(processes.set_sigpipe, processes.set_sigpipe(signal.SIG_IGN))
         uvicorn.Server(uvicorn.Config(app, log_level="warning", ws="none", lifespan="off")).run([listener])
 
 

@@ -11,8 +11,8 @@ import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, Protocol
 
-from journal._imports import is_instance
-from journal.errors import mark_misuse
+from journal._support.imports import is_instance
+from journal._support.marks import mark_misuse
 
 Rows = Sequence[Sequence[Any]]
 

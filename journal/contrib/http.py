@@ -14,9 +14,9 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
-from journal._masking import hide, is_hiding, mask_credentials
 from journal._runtime.attempts import use_helper
-from journal.errors import mark_misuse, mark_unsent
+from journal._support.marks import mark_misuse, mark_unsent
+from journal._support.redaction import hide, is_hiding, mask_credentials
 
 try:
     import httpx

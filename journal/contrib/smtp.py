@@ -16,15 +16,16 @@ from email.message import Message
 from email.utils import getaddresses
 from typing import Final, NamedTuple
 
-from journal import NotPerformed, _platform, current_attempt
+from journal import NotPerformed, current_attempt
 from journal._runtime.attempts import use_helper
-from journal.errors import mark_misuse, mark_unsent
+from journal._support import processes
+from journal._support.marks import mark_misuse, mark_unsent
 
 __all__ = ["send"]
 
 _locks: Final[weakref.WeakKeyDictionary[smtplib.SMTP, threading.Lock]] = weakref.WeakKeyDictionary()
 """Threads that share a connection take turns, because each could otherwise read the reply to another's message."""
-_platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_locks.clear)
+processes.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_locks.clear)
 
 
 def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message) -> str:

@@ -14,10 +14,10 @@ from typing import Any, Final, TypeVar
 from journal import current_attempt
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.validation import check_function
-from journal._limits import VALUE_BYTES_MAX
 from journal._runtime.attempts import use_helper
+from journal._support.marks import mark_misuse, mark_unsent
+from journal._support.sizes import VALUE_BYTES_MAX
 from journal.contrib._databases import Rows, adapt, adapt_async
-from journal.errors import mark_misuse, mark_unsent
 
 __all__ = ["install", "install_async", "once", "once_async", "prune", "prune_async"]
 

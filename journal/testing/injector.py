@@ -18,7 +18,7 @@ import msgspec
 
 import journal
 import recovery
-from journal import _platform
+from journal._support import processes
 from journal.testing.instrumentation import step_name, watch_log, watch_steps
 
 _VISITS_MAX: Final = 2
@@ -80,7 +80,7 @@ class CrashInjector:
 
     def start(self) -> None:
         """Start counting the crash points that this process passes. Forked children are not traced."""
-        _platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=self.stop)
+        processes.on_fork(before=lambda: None, in_parent=lambda: None, in_child=self.stop)
         watch_steps(self._on_step)
         watch_log(self._on_log)
         threading.settrace(self._on_trace)
@@ -142,7 +142,7 @@ class CrashInjector:
         self._points.append(is_critical)
         if next(self._numbers) == self._target:
             self._report(f"{step} {_user_location(frame)}".strip())
-            _platform.kill_group(_platform.current_group())
+            processes.kill_group(processes.current_group())
 
 
 def _user_location(frame: FrameType | None) -> str:

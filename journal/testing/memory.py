@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from journal import _platform
+from journal._support import files
 
 _TMPFS: Final = "/dev/shm"  # noqa: S108 - only used through mkdtemp
 TRIAL_DIRECTORY: Final = "JOURNAL_TESTING_DIRECTORY"
@@ -33,4 +33,4 @@ def temporary_directory() -> Iterator[Path]:
     try:
         yield directory
     finally:
-        _platform.retry_while_shared(lambda: shutil.rmtree(directory))
+        files.retry_while_shared(lambda: shutil.rmtree(directory))

@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from journal import _platform
+from journal._support import processes
 from journal.testing.memory import temporary_directory
 
 _LIBRARY: Final = f"{Path(__file__).parents[1]}{os.sep}"
@@ -38,7 +38,7 @@ def run_in_child(function: Callable[[Write], object], timeout: float) -> Process
     with temporary_directory() as directory:
         path = directory / "output"  # a pipe would be held open by the child's own children
         with path.open("ab") as file:
-            status, timed_out = _platform.fork_group(
+            status, timed_out = processes.fork_group(
                 partial(_child_main, function, file.fileno()), timeout, file.fileno()
             )
         return ProcessResult(status, path.read_bytes().decode(errors="replace"), timed_out)

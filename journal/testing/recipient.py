@@ -15,7 +15,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
-from journal import Key, NotPerformed, _platform
+from journal import Key, NotPerformed
+from journal._support import processes
 from journal.testing.clock import is_duration
 from journal.testing.instrumentation import active_keys, normalize_key
 from journal.testing.memory import TRIAL_DIRECTORY, memory_directory
@@ -148,7 +149,7 @@ class FakeRecipient:
                 with self._state.transaction() as db:
                     receipt = self._state.complete(db, request_id)
         if crash:
-            _platform.kill_group(crash["process_group"])
+            processes.kill_group(crash["process_group"])
             return ""  # reached only in a server, whose client is now dead
         if fault:
             raise _FAULTS[fault["error"]](f"injected fault {'after' if fault['is_done'] else 'before'} delivery")
@@ -295,7 +296,7 @@ class RecipientState:
 
         It is killed after the delivery if `is_done` is true, and otherwise before it.
         """
-        self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, _platform.current_group(), is_done)
+        self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, processes.current_group(), is_done)
 
     def clear_faults(self) -> None:
         """Discard the errors that `FakeRecipient.fail_next` has scheduled."""

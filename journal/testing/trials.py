@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 
 import journal
-from journal import _platform
+from journal._support import processes
 from journal.admin import Admin
 from journal.testing.analysis import UNSETTLED_PHASES, State
 from journal.testing.injector import CrashInjector, Trace
@@ -70,7 +70,7 @@ class Runner(msgspec.Struct, frozen=True):
     faults_enabled: bool = True
 
     def __post_init__(self) -> None:
-        if not _platform.HAS_FORK:
+        if not processes.HAS_FORK:
             raise NotImplementedError("crash tests need `os.fork`, which Windows lacks; run them on Linux or macOS")
         if not callable(self.scenario):
             raise TypeError(f"scenario must be a function that takes a path; got {self.scenario!r}")
@@ -221,7 +221,7 @@ def _call(scenario: Scenario, path: str) -> str:
 
 def _describe_crash(result: ProcessResult, crash: Crash | None) -> str:
     """Describe the injected crash, or return an empty string if the process ended for another reason."""
-    if result.status != _platform.GROUP_KILL_STATUS or result.timed_out:
+    if result.status != processes.GROUP_KILL_STATUS or result.timed_out:
         return ""
     if isinstance(crash, RequestCrash) and len(keys := crash.recipient.requested_keys()) >= crash.request:
         return f"request {keys[crash.request - 1]!r} {'delivered' if crash.is_done else 'in transit'}"

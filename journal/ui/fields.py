@@ -13,7 +13,7 @@ from starlette.requests import Request
 
 from journal._codec.depth import check_json_depth
 from journal._codec.errors import ValueRejectedError
-from journal._text import parse_labels
+from journal._codec.text import parse_labels
 from journal.admin import JobFilter
 
 Fields = Mapping[str, str]

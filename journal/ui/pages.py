@@ -9,7 +9,7 @@ from typing import Any, Final
 from starlette.exceptions import HTTPException
 
 import journal
-from journal._text import parse_labels
+from journal._codec.text import parse_labels
 from journal.admin import Admin, EffectDetail, JobFilter, Pause, Status
 from journal.ui import fields
 from journal.ui.actions import outcome_of

@@ -18,8 +18,8 @@ from urllib.parse import urlencode
 import jinja2
 import msgspec
 
-from journal._masking import escape
-from journal._text import format_bounds, format_count, format_duration, format_key, format_schedule, format_time
+from journal._codec.text import format_bounds, format_count, format_duration, format_key, format_schedule, format_time
+from journal._support.redaction import escape
 from journal.ui.timeline import events
 
 STYLE: Final = (files("journal.ui") / "static" / "style.css").read_text(encoding="utf-8")

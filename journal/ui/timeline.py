@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import EffectEvent, LogEntry
-from journal._text import format_key, format_time
+from journal._codec.text import format_key, format_time
 
 _TITLES: Final = {
     "pending": "Job queued",

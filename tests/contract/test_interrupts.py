@@ -19,7 +19,7 @@ from journal._codec import payloads
 from journal._core.effects import protocol
 from journal._core.log import append, hooks, snapshots
 from journal._runtime import group_commit, singleflight, sync_driver
-from journal._storage.lmdb import environment, locks, store, writer
+from journal._storage.lmdb import environment, locking, store, writer
 from journal._store import Decision, Pending, Write
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.stubs import unused
@@ -35,7 +35,7 @@ class SoftTimeLimitError(Exception):
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, SoftTimeLimitError, TimeoutError])
 @pytest.mark.parametrize(
-    "module", [hooks, append, payloads, snapshots, environment, group_commit, store, writer, locks]
+    "module", [hooks, append, payloads, snapshots, environment, group_commit, store, writer, locking]
 )
 def test_append_interrupted_at_any_line_is_atomic(
     tmp_path: Path, module: ModuleType, error: type[BaseException]

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal._records import (
+from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
     FAILED,

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import journal
-from journal._records import FORMAT_VERSION, OwnerRow
+from journal._format.records import FORMAT_VERSION, OwnerRow
 from journal._storage.lmdb import owners
 from journal._store import IDENTITIES, STEPS
 from journal.admin import Admin

@@ -16,7 +16,7 @@ from journal import App, Journal, NotPerformed, Retry
 from journal._codec.keys import encode_key
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.reading import read_events
-from journal._records import LATE, VIA_RUN
+from journal._format.records import LATE, VIA_RUN
 from journal._store import Write
 from journal.admin import Admin
 from journal.testing import ManualClock

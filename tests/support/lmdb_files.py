@@ -10,7 +10,7 @@ from typing import Any
 
 import lmdb
 
-from journal._records import StepRecord
+from journal._format.records import StepRecord
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import STEPS, Decision, Pending, SpaceClass, Write
 from tests.support.threads import TIMEOUT_SECONDS

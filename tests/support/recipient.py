@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 from typing import Any
 
-from journal import _platform
+from journal._support import locks
 from tests.support.journals import Key
 from tests.support.threads import wait_until
 
@@ -21,7 +21,7 @@ class FileRecipient:
         descriptor = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         try:
             if os.name == "nt":
-                wait_until(_platform.FileLock(descriptor).try_acquire)  # appending is not atomic on Windows
+                wait_until(locks.FileLock(descriptor).try_acquire)  # appending is not atomic on Windows
             os.write(descriptor, line.encode())
         finally:
             os.close(descriptor)

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from journal._core.effects.ledger import InvalidTransitionError, check_transition
-from journal._records import Guarantee, Phase, Via
+from journal._format.records import Guarantee, Phase, Via
 from recovery import NEGATIVE_ANSWERS, decide
 from recovery.decisions import PHASES
 

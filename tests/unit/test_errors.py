@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from journal import errors
-from journal._limits import TEXT_CHARS_MAX
-from journal._masking import mask_credentials
-from journal.errors import error_text
+from journal._support.redaction import error_text, mask_credentials
+from journal._support.sizes import TEXT_CHARS_MAX
 
 RECORD = SimpleNamespace(guarantee="idempotent", proof="SECRET")
 MESSAGES = [

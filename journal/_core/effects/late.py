@@ -10,7 +10,7 @@ from journal import _store
 from journal._core.effects.ledger import advance, phase_of, read_state
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Steps
-from journal._records import ACCEPTED, LATE, PRECEDING, VIA_RUN, EffectEntry
+from journal._format.records import ACCEPTED, LATE, PRECEDING, VIA_RUN, EffectEntry
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]

@@ -11,38 +11,39 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _records, _store
+from journal import _store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
+from journal._format import records
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
 from journal.values import EffectEvent, EffectRecord
 
-SETTLED: Final = (_records.ACCEPTED, _records.UNCERTAIN)
+SETTLED: Final = (records.ACCEPTED, records.UNCERTAIN)
 
 NEVER_RAN: Final = ("passed", "not-started")
 """Reasons of a `failed` event without a run: `recover` passed the effect, or withdrew an intent before running it."""
 
-_OUTCOMES: Final = frozenset({_records.ACCEPTED, _records.UNCERTAIN, _records.FAILED})
+_OUTCOMES: Final = frozenset({records.ACCEPTED, records.UNCERTAIN, records.FAILED})
 
-TRANSITIONS: Final[dict[_records.Phase | None, frozenset[_records.Phase]]] = {
-    None: frozenset({_records.INTENT, _records.FAILED}),
-    _records.INTENT: _OUTCOMES | {_records.INTENT, _records.RELEASED, _records.CLEARED},
-    _records.RELEASED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
-    _records.FAILED: _OUTCOMES | {_records.INTENT, _records.CLEARED},
-    _records.UNCERTAIN: _OUTCOMES | {_records.CLEARED},
-    _records.ACCEPTED: frozenset({_records.ACCEPTED, _records.CLEARED}),
-    _records.CLEARED: frozenset({_records.INTENT, _records.FAILED}),
+TRANSITIONS: Final[dict[records.Phase | None, frozenset[records.Phase]]] = {
+    None: frozenset({records.INTENT, records.FAILED}),
+    records.INTENT: _OUTCOMES | {records.INTENT, records.RELEASED, records.CLEARED},
+    records.RELEASED: _OUTCOMES | {records.INTENT, records.CLEARED},
+    records.FAILED: _OUTCOMES | {records.INTENT, records.CLEARED},
+    records.UNCERTAIN: _OUTCOMES | {records.CLEARED},
+    records.ACCEPTED: frozenset({records.ACCEPTED, records.CLEARED}),
+    records.CLEARED: frozenset({records.INTENT, records.FAILED}),
 }
 """The events that may follow each event."""
 
 OPERATOR_ONLY: Final = frozenset(
-    {(_records.ACCEPTED, _records.ACCEPTED)} | {(_records.UNCERTAIN, outcome) for outcome in _OUTCOMES}
+    {(records.ACCEPTED, records.ACCEPTED)} | {(records.UNCERTAIN, outcome) for outcome in _OUTCOMES}
 )
 """Transitions that only `resolve` makes."""
 
 IDEMPOTENT_ONLY: Final = frozenset(
-    {(_records.INTENT, _records.INTENT), (_records.RELEASED, _records.INTENT)}
-    | {(_records.FAILED, after) for after in _OUTCOMES}
+    {(records.INTENT, records.INTENT), (records.RELEASED, records.INTENT)}
+    | {(records.FAILED, after) for after in _OUTCOMES}
 )
 """Transitions that repeat an open effect, or reconcile a failed one. `resolve` can also change any failed effect."""
 
@@ -52,22 +53,22 @@ class InvalidTransitionError(AssertionError):
 
 
 def check_transition(
-    before: _records.Phase | None, after: _records.Phase, guarantee: _records.Guarantee, via: _records.Via | None
+    before: records.Phase | None, after: records.Phase, guarantee: records.Guarantee, via: records.Via | None
 ) -> None:
     """Raise `InvalidTransitionError` unless one event may follow the other."""
     pair = (before, after)
-    is_restricted = pair in OPERATOR_ONLY or (guarantee is _records.AT_MOST_ONCE and pair in IDEMPOTENT_ONLY)
-    if after not in TRANSITIONS[before] or (is_restricted and via is not _records.VIA_RESOLVE):
+    is_restricted = pair in OPERATOR_ONLY or (guarantee is records.AT_MOST_ONCE and pair in IDEMPOTENT_ONLY)
+    if after not in TRANSITIONS[before] or (is_restricted and via is not records.VIA_RESOLVE):
         raise InvalidTransitionError(f"{before!r} to {after!r} for {guarantee!r} via {via!r}")
 
 
-def restart(last: _records.EffectEntry, position: int, first: _records.EffectEntry) -> _records.EffectEntry:
+def restart(last: records.EffectEntry, position: int, first: records.EffectEntry) -> records.EffectEntry:
     """Return the intent for another attempt. `last` is the key's latest event, which is stored at `position`.
 
     `first` is the new intent, built as if the key had no history. The result adds that history, such as the attempts.
     """
     check_transition(last.phase, first.phase, first.guarantee, None)
-    if last.phase is _records.CLEARED:
+    if last.phase is records.CLEARED:
         return msgspec.structs.replace(first, previous=position)
     return msgspec.structs.replace(
         first,
@@ -81,18 +82,18 @@ def restart(last: _records.EffectEntry, position: int, first: _records.EffectEnt
 
 
 def follow(
-    state: _store.Row[_records.EffectEntry],
-    phase: _records.Phase,
+    state: _store.Row[records.EffectEntry],
+    phase: records.Phase,
     at: int,
-    via: _records.Via | None = None,
+    via: records.Via | None = None,
     **fields: Any,
-) -> _records.EffectEntry:
+) -> records.EffectEntry:
     """Build the next event after `state`, with the given `phase` and `fields`. For an intent, use `restart`."""
     last = state.record
     check_transition(last.phase, phase, last.guarantee, via)
-    if phase is _records.RELEASED or phase is _records.FAILED:
+    if phase is records.RELEASED or phase is records.FAILED:
         fields.update(grace=last.grace, not_after=last.not_after, started_at=last.started_at or last.at)
-    return _records.EffectEntry(
+    return records.EffectEntry(
         phase,
         last.key,
         at,
@@ -108,25 +109,25 @@ def follow(
     )
 
 
-def accept(started: _store.Row[_records.EffectEntry], at: int, proof: bytes) -> _records.EffectEntry:
+def accept(started: _store.Row[records.EffectEntry], at: int, proof: bytes) -> records.EffectEntry:
     """Build the `ACCEPTED` event for a successful run of the intent `started`. This is a faster form of `follow`."""
     intent = started.record
     return msgspec.structs.replace(
         intent,
-        phase=_records.ACCEPTED,
+        phase=records.ACCEPTED,
         at=at,
         previous=started.position,
         grace=0,
         not_after=0,
-        via=_records.VIA_RUN,
+        via=records.VIA_RUN,
         proof=proof,
         may_have_happened=False,
     )
 
 
 def advance(
-    state: _store.Row[_records.EffectEntry] | None,
-    entries: Sequence[_records.EffectEntry],
+    state: _store.Row[records.EffectEntry] | None,
+    entries: Sequence[records.EffectEntry],
     space_class: _store.SpaceClass = _store.SpaceClass.NEW_WORK,
 ) -> _store.Write:
     """Return a write that appends one effect's `entries`, and conflicts unless `state` is still its last event."""
@@ -134,7 +135,7 @@ def advance(
         closed, pruned, opened = row_keys(entries[0].key)
         return _store.Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
     last = state.record
-    if last.phase is _records.INTENT and len(last.key) <= _store.NAME_BYTES_MAX:  # the common case of `index_keys`
+    if last.phase is records.INTENT and len(last.key) <= _store.NAME_BYTES_MAX:  # the common case of `index_keys`
         opened = _store.OPEN + last.key
         return _store.Write({opened: state.position}, entries, ((opened, None),), space_class)
     keys = _store.index_keys(last)
@@ -148,7 +149,7 @@ def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     return closed, _store.PRUNED + _store.digest(closed), _store.OPEN + name
 
 
-def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
+def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
     """Read a key's state.
 
     Raises:
@@ -161,7 +162,7 @@ def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
+def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
     """Return the row of an effect's last event, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.
@@ -172,41 +173,41 @@ def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> _store.
     return closed or opened
 
 
-def phase_prefix(phase: _records.Phase) -> bytes:
+def phase_prefix(phase: records.Phase) -> bytes:
     """Return the prefix of the rows that list the open (`INTENT`), failed, uncertain or cleared effects."""
-    return _store.OPEN if phase is _records.INTENT else _store.PHASES + bytes([phase])
+    return _store.OPEN if phase is records.INTENT else _store.PHASES + bytes([phase])
 
 
-def scan_phases(reader: _store.Reader, *phases: _records.Phase) -> Iterator[_store.Row[_records.EffectEntry]]:
+def scan_phases(reader: _store.Reader, *phases: records.Phase) -> Iterator[_store.Row[records.EffectEntry]]:
     """Yield the states of all effects in the given phases, corrupt ones included."""
     for phase in phases:
         yield from _store.scan_all(reader, phase_prefix(phase))
 
 
-def may_have_happened(entry: _records.EffectEntry) -> bool:
+def may_have_happened(entry: records.EffectEntry) -> bool:
     """Return whether an unfinished effect may have reached its provider."""
-    return entry.phase is not _records.FAILED or entry.may_have_happened
+    return entry.phase is not records.FAILED or entry.may_have_happened
 
 
-def is_permanent(entry: _records.EffectEntry) -> bool:
+def is_permanent(entry: records.EffectEntry) -> bool:
     """Return whether an effect failed with an exception that was declared as permanent."""
-    return entry.via is _records.VIA_RUN and entry.reason == "permanent"
+    return entry.via is records.VIA_RUN and entry.reason == "permanent"
 
 
-def is_final(entry: _records.EffectEntry) -> bool:
+def is_final(entry: records.EffectEntry) -> bool:
     """Return whether an effect is settled or has failed permanently, so that only an operator can change it."""
     return entry.phase in SETTLED or is_permanent(entry)
 
 
-def phase_of(state: _store.Row[_records.EffectEntry] | None) -> str:
+def phase_of(state: _store.Row[records.EffectEntry] | None) -> str:
     """Return the public name of a state's phase, or "none"."""
-    phase = _records.CLEARED if state is None else state.record.phase
-    return {_records.CLEARED: "none", _records.RELEASED: "intent"}.get(phase, phase.label)
+    phase = records.CLEARED if state is None else state.record.phase
+    return {records.CLEARED: "none", records.RELEASED: "intent"}.get(phase, phase.label)
 
 
-def record_of(state: _store.Row[_records.EffectEntry] | None) -> EffectRecord | None:
+def record_of(state: _store.Row[records.EffectEntry] | None) -> EffectRecord | None:
     """Return the public form of a state, or `None` if the key is new."""
-    if state is None or state.record.phase is _records.CLEARED:
+    if state is None or state.record.phase is records.CLEARED:
         return None
     event = event_of(state)
     return EffectRecord(
@@ -225,7 +226,7 @@ def record_of(state: _store.Row[_records.EffectEntry] | None) -> EffectRecord | 
     )
 
 
-def event_of(row: _store.Row[_records.EffectEntry]) -> EffectEvent:
+def event_of(row: _store.Row[records.EffectEntry]) -> EffectEvent:
     """Return the public form of an event. Raise `CorruptRecordError` if its key or proof does not decode."""
     entry = row.record
     key: Key | None = None
@@ -249,22 +250,22 @@ def event_of(row: _store.Row[_records.EffectEntry]) -> EffectEvent:
     )
 
 
-def read_effect(reader: _store.Reader, encoded_key: bytes) -> _store.Row[_records.EffectEntry] | None:
+def read_effect(reader: _store.Reader, encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
     """Read an effect's state, or `None` if it is new or pruned."""
     closed, _, opened = reader.get(row_keys(encoded_key))
     return closed or opened
 
 
-def is_open(state: _store.Row[_records.EffectEntry] | None) -> bool:
+def is_open(state: _store.Row[records.EffectEntry] | None) -> bool:
     """Return whether an effect may have happened and has no final outcome."""
-    if state is None or state.record.phase in (*SETTLED, _records.CLEARED):
+    if state is None or state.record.phase in (*SETTLED, records.CLEARED):
         return False
     return may_have_happened(state.record) and not is_permanent(state.record)
 
 
-def may_still_happen(state: _store.Row[_records.EffectEntry] | None) -> bool:
+def may_still_happen(state: _store.Row[records.EffectEntry] | None) -> bool:
     """Return whether an effect is open, or became uncertain without waiting for its grace period."""
-    if state is not None and state.record.phase is _records.UNCERTAIN:
+    if state is not None and state.record.phase is records.UNCERTAIN:
         return state.record.grace > 0
     return is_open(state)
 

@@ -24,6 +24,7 @@ import msgspec
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import TypeCodec, TypeMismatchError, ValueRejectedError
 from journal._core.effects import late, ledger
+from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import SETTLED, advance, follow, record_of
 from journal._core.requests import (
     Acquire,
@@ -42,8 +43,7 @@ from journal._core.requests import (
     Suspended,
 )
 from journal._core.validation import check_function, describe_mistake, has_skipped_body, nanoseconds
-from journal._limits import PROOF_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import (
+from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
     CLEARED,
@@ -75,6 +75,9 @@ from journal._store import (
     read_restored,
     shorten,
 )
+from journal._support.marks import mark_unsent
+from journal._support.redaction import error_text
+from journal._support.sizes import PROOF_BYTES_MAX, VALUE_BYTES_MAX
 from journal.errors import (
     CorruptRecordError,
     EffectConflictError,
@@ -88,10 +91,6 @@ from journal.errors import (
     JournalUnavailableError,
     Key,
     NotPerformed,
-    error_text,
-    is_negative_answer,
-    is_not_performed,
-    mark_unsent,
 )
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide

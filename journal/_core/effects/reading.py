@@ -15,11 +15,7 @@ from journal import _store
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._core.effects.ledger import event_of, phase_prefix, read_state, record_of
 from journal._core.validation import check_limit
-from journal._records import (
-    FAILED,
-    UNCERTAIN,
-    EffectEntry,
-)
+from journal._format.records import FAILED, UNCERTAIN, EffectEntry
 from journal.errors import CorruptRecordError
 from journal.values import EffectEvent, EffectRecord
 

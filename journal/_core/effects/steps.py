@@ -13,9 +13,9 @@ from journal._codec.payloads import TypeMismatchError, ValueRejectedError
 from journal._core.effects.protocol import unreadable_result
 from journal._core.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._core.validation import check_function, describe_mistake
-from journal._limits import VALUE_BYTES_MAX
-from journal._records import ERASED, StepRecord
+from journal._format.records import ERASED, StepRecord
 from journal._store import PRUNED, STEPS, Conflict, Receipt, Row, Write, digest, shorten
+from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError
 from journal.values import Found
 

@@ -19,8 +19,15 @@ from journal._core.log.schemas import Schema
 from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
-from journal._limits import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import ERASED_PREFIX, CompactionRecord, OperationRecord, ReplicaRecord, ResetRecord, is_erased
+from journal._format.records import (
+    ERASED_PREFIX,
+    CompactionRecord,
+    OperationRecord,
+    ReplicaRecord,
+    ResetRecord,
+    is_erased,
+)
+from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
 from journal.errors import IdentityConflictError, InvalidOperationError, SequenceConflictError
 from journal.values import AlreadyCommitted, Committed
 

@@ -9,8 +9,8 @@ from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_stream
-from journal._limits import STREAM_BYTES_MAX
-from journal._records import CursorRow
+from journal._format.records import CursorRow
+from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Cursor, SavedCursor
 
 

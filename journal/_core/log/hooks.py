@@ -18,8 +18,9 @@ from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import Epoch
 from journal._core.validation import check_bool, check_function, check_int
-from journal._limits import VALUE_BYTES_MAX
-from journal.errors import InvalidOperationError, OperationRefusedError, error_text
+from journal._support.redaction import error_text
+from journal._support.sizes import VALUE_BYTES_MAX
+from journal.errors import InvalidOperationError, OperationRefusedError
 
 T = TypeVar("T")
 

@@ -24,15 +24,15 @@ from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_stream
-from journal._limits import ACTOR_BYTES_MAX, LABELS_MAX, OP_ID_BYTES_MAX
-from journal._records import LabelRecord, OperationRecord, OutboxRow, SubmissionRecord
+from journal._format.records import LabelRecord, OperationRecord, OutboxRow, SubmissionRecord
+from journal._support.redaction import error_text
+from journal._support.sizes import ACTOR_BYTES_MAX, LABELS_MAX, OP_ID_BYTES_MAX
 from journal.errors import (
     CorruptRecordError,
     IdentityConflictError,
     InvalidOperationError,
     JobNotFoundError,
     OperationRefusedError,
-    error_text,
 )
 from journal.values import Finding, OutboxEntry
 

@@ -19,8 +19,8 @@ from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int, check_limit, check_stream
-from journal._limits import STREAM_BYTES_MAX
-from journal._records import PrunedRecord, is_erased
+from journal._format.records import PrunedRecord, is_erased
+from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
 from recovery.retry import to_seconds

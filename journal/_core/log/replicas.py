@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from journal._records import OperationRecord, ReplicaRecord
+from journal._format.records import OperationRecord, ReplicaRecord
 from journal._store import Reader, Row, replica_key
 from journal.errors import OperationRefusedError
 

@@ -14,8 +14,9 @@ import msgspec
 
 from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError, decode_json
 from journal._codec.types import CLASS_FIELD, class_of, struct_tag, union_members
-from journal._limits import VALUE_BYTES_MAX
-from journal.errors import CorruptRecordError, InvalidOperationError, error_text
+from journal._support.redaction import error_text
+from journal._support.sizes import VALUE_BYTES_MAX
+from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed
 
 _decode_envelope: Final = msgspec.json.Decoder(Committed[msgspec.Raw]).decode

@@ -20,7 +20,7 @@ from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import Epoch, read_epoch, read_stream
 from journal._core.requests import Callback, Read, Steps
 from journal._core.validation import check_stream
-from journal._records import OperationRecord, SnapshotRow
+from journal._format.records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode
 from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Cursor, Envelope, Finding, Loaded

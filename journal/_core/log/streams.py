@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from journal._records import CompactionRecord, ResetRecord
+from journal._format.records import CompactionRecord, ResetRecord
 from journal._store import EPOCHS, STREAMS, Reader, Row, scan_all
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from journal._records import ERASED_PREFIX, ExpiredId, ExpiredKey, OperationRecord, PrunedRecord, TombstoneRecord
+from journal._format.records import ERASED_PREFIX, ExpiredId, ExpiredKey, OperationRecord, PrunedRecord, TombstoneRecord
 from journal._store import Row, Write, encode, index_keys, tombstone_key
 
 Tombstone = ExpiredId | ExpiredKey

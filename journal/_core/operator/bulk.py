@@ -12,15 +12,15 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._admin_values import Applied, JobFilter, Preview
 from journal._core.jobs.changes import cancelling, resuming
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.model.states import TRANSITIONS, appended
 from journal._core.reports import search
 from journal._core.requests import Callback, Context, Read, Steps, Together
-from journal._records import JobRecord
+from journal._format.records import JobRecord
 from journal._store import Decision, Reader, Row, Write
+from journal.values.admin import Applied, JobFilter, Preview
 
 _SHOWN_JOBS: Final = 10
 _BATCH_JOBS: Final = 64

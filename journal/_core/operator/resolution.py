@@ -19,9 +19,8 @@ from journal._core.jobs.model import reading
 from journal._core.log import tombstones
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
-from journal._job_keys import JOBS
-from journal._limits import PROOF_BYTES_MAX
-from journal._records import (
+from journal._format.job_index import JOBS
+from journal._format.records import (
     ACCEPTED,
     CLEARED,
     FAILED,
@@ -35,13 +34,14 @@ from journal._records import (
     Phase,
 )
 from journal._store import RESTORED_KEY, Decision, Reader, Receipt, Row, SpaceClass, Write, encode, read_restored
+from journal._support.redaction import error_text
+from journal._support.sizes import PROOF_BYTES_MAX
 from journal.errors import (
     EffectConflictError,
     EffectInFlightError,
     EffectPrunedError,
     JournalReadonlyError,
     NotPerformed,
-    error_text,
 )
 from journal.values import Accepted, Restored, Uncertain
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from journal import _records, _store
+from journal import _store
 from journal._codec.keys import decode_key, encode_key
 from journal._core.effects.ledger import is_permanent, scan_phases
 from journal._core.effects.reading import effect_key_of
@@ -26,7 +26,8 @@ from journal._core.log.snapshots import Projector, read_snapshot
 from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
 from journal._core.requests import Callback, Context, Read, Steps
 from journal._core.validation import check_bool, check_int, check_iterable, check_stream
-from journal._limits import PROOF_BYTES_MAX
+from journal._format import records
+from journal._support.sizes import PROOF_BYTES_MAX
 from journal.errors import CorruptRecordError, InvalidCompactionError, JournalFullError
 from journal.values import Cursor
 
@@ -96,14 +97,14 @@ class _Compaction(msgspec.Struct, frozen=True):
             self._check_state(reader, epoch, last)
             if state is not None and not epoch.is_state_erased:
                 rows.append(Projector(self.hooks, self.stream).snapshot_row(state, None))
-        left = _read_deletion(reader, self.stream) or _records.DeletionRow(epoch.floor, 0)
+        left = _read_deletion(reader, self.stream) or records.DeletionRow(epoch.floor, 0)
         rows.append(
             (
                 _store.DELETIONS + self.stream.encode(),
                 _store.encode(replace(left, through=max(left.through, self.through))),
             )
         )
-        record = _records.CompactionRecord(
+        record = records.CompactionRecord(
             self.stream, epoch.number, at, epoch.position, epoch.start, floor, self.through, epoch.is_state_erased
         )
         fits_reserve = state is None or len(state.json) <= PROOF_BYTES_MAX
@@ -144,15 +145,15 @@ class _Compaction(msgspec.Struct, frozen=True):
 
     def _unsettled_effects(self, reader: _store.Reader, epoch: Epoch) -> Iterator[tuple[int, bytes, str]]:
         """Yield `(operation position, encoded key, error text)` for each effect that may prevent a compaction."""
-        for row in scan_phases(reader, _records.INTENT, _records.FAILED, _records.UNCERTAIN):
+        for row in scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN):
             encoded_key = effect_key_of(row)
             if encoded_key in self.past_effects:
                 continue
             problem = "is unfinished; recover, resolve or clear it"
             if row.problem is None:
                 entry = row.record
-                if entry.phase is _records.UNCERTAIN:
-                    if entry.via is _records.VIA_RESOLVE:
+                if entry.phase is records.UNCERTAIN:
+                    if entry.via is records.VIA_RESOLVE:
                         continue
                     problem = "is uncertain; resolve it"
                 if is_permanent(entry):
@@ -190,22 +191,22 @@ class _Compaction(msgspec.Struct, frozen=True):
         raise InvalidCompactionError(self.stream, f"{reason}, or pass {override}", **attributes)
 
 
-def _read_deletion(reader: _store.Reader, stream: str) -> _records.DeletionRow | None:
+def _read_deletion(reader: _store.Reader, stream: str) -> records.DeletionRow | None:
     (row,) = reader.get([_store.DELETIONS + stream.encode()])
-    return None if row is None else _store.decode_row(row, _records.DeletionRow)
+    return None if row is None else _store.decode_row(row, records.DeletionRow)
 
 
 def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
     """Replace the payloads of a stream's compacted operations with fingerprints, a batch per transaction."""
 
-    def strip(rows: list[_store.Row[_records.OperationRecord]]) -> list[tuple[int, _records.LogRecord]]:
+    def strip(rows: list[_store.Row[records.OperationRecord]]) -> list[tuple[int, records.LogRecord]]:
         return [
             (row.position, replace(row.record, payload=b"", fingerprint=schema.stored_fingerprint(row.record.payload)))
             for row in rows
         ]
 
     def decide(
-        left: _records.DeletionRow, reached: int, rewrites: Any, reader: _store.Reader, _: object
+        left: records.DeletionRow, reached: int, rewrites: Any, reader: _store.Reader, _: object
     ) -> _store.Write:
         if _read_deletion(reader, stream) != left:  # a concurrent compaction came first
             return _store.Write(space_class=_store.SpaceClass.CLEANUP)
@@ -225,8 +226,8 @@ def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
 
 
 def _read_droppable(
-    stream: str, left: _records.DeletionRow, count: int, reader: _store.Reader
-) -> tuple[list[_store.Row[_records.OperationRecord]], int]:
+    stream: str, left: records.DeletionRow, count: int, reader: _store.Reader
+) -> tuple[list[_store.Row[records.OperationRecord]], int]:
     """Read up to `count` operations in the range `left`. Return `(rows that have a payload, last position read)`."""
     epoch = read_epoch(reader, stream)
     if left.through > max(epoch.start, epoch.floor):
@@ -249,7 +250,7 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return _store.Write(answer=epoch.number)
         job_reading.check_finished(reader, stream, reader.head())
-        record = _records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
+        record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 
     yield Read(lambda reader: job_reading.check_not_awaited(reader, stream, reader.head()), is_long=True)

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from journal import _store as store
 from journal._core.log import tombstones
-from journal._records import CONTENT_FIELDS, LogRecord, PrunedRecord
+from journal._format.records import CONTENT_FIELDS, LogRecord, PrunedRecord
 from journal._store import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys
 
 ROWS_PER_PREFIX_MAX: Final = 512

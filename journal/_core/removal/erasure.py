@@ -26,8 +26,8 @@ from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.reports import details
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._job_keys import CALLERS, CALLS, EVENTS, JOBS, NESTED_CALLS, OUTER_CALLS, callee_key, labels_key
-from journal._records import (
+from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, NESTED_CALLS, OUTER_CALLS, callee_key, labels_key
+from journal._format.records import (
     CLEARED,
     CONTENT_FIELDS,
     ERASED,
@@ -56,11 +56,7 @@ from journal._store import (
     pack_u64,
     scan_all,
 )
-from journal.errors import (
-    EffectConflictError,
-    InvalidCompactionError,
-    JobConflictError,
-)
+from journal.errors import EffectConflictError, InvalidCompactionError, JobConflictError
 
 _BATCH_OPERATIONS: Final = 32
 """Operations per write. This bounds how long other writers wait."""

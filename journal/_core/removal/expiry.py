@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._codec.keys import decode_key, encode_key
 from journal._core.effects import ledger
 from journal._core.jobs.changes import resuming
@@ -24,8 +24,9 @@ from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError
 from journal._core.removal.erasure import erased_operation
 from journal._core.requests import Context
-from journal._job_keys import CALLERS, CALLS, EVENTS, JOBS, callee_key, key_of
-from journal._records import CallRecord, EffectEntry, ExpiredId, ExpiredKey, JobRecord, OperationRecord
+from journal._format import job_index as keys, records
+from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, callee_key, key_of
+from journal._format.records import CallRecord, EffectEntry, ExpiredId, ExpiredKey, JobRecord, OperationRecord
 from journal._store import TIME_MAX, Reader, Row, pack_u64
 
 Job = Row[JobRecord]

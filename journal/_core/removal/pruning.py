@@ -11,13 +11,7 @@ from journal._core import requests
 from journal._core.effects import reading as effect_reading
 from journal._core.jobs.model import reading as job_reading
 from journal._core.validation import check_function, check_time
-from journal._records import (
-    ACCEPTED,
-    CLEARED,
-    EffectEntry,
-    PrunedRecord,
-    StepRecord,
-)
+from journal._format.records import ACCEPTED, CLEARED, EffectEntry, PrunedRecord, StepRecord
 from journal.errors import JournalFullError
 
 _Prunable = _store.Row[EffectEntry] | _store.Row[StepRecord]

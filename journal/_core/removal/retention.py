@@ -16,10 +16,11 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._core.removal.deletion import WEIGHT_MAX, Deletion, SplitError
 from journal._core.removal.expiry import Expiry, Scope
 from journal._core.requests import Context, Read, Steps, unconfirmed
+from journal._format import job_index as keys, records
 from journal._store import TIME_MAX, Decision, Reader, Receipt, Row, pack_u64
 from journal.errors import JournalFullError
 

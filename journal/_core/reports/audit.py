@@ -8,12 +8,13 @@ from typing import Any
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._codec.keys import decode_key
 from journal._core.effects.ledger import idempotency_key, phase_of, read_effect
 from journal._core.effects.reading import read_current_events
 from journal._core.jobs.model import reading
-from journal._records import CallRecord, EffectEntry
+from journal._format import job_index as keys, records
+from journal._format.records import CallRecord, EffectEntry
 from journal._store import PAGE_RECORDS, Reader, Row, Store
 from journal.values import Finding
 

@@ -9,8 +9,6 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Final
 
-from journal import _job_keys as keys
-from journal._admin_values import Call, Duplicate, EffectDetail, JobDetail, Traceback
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
 from journal._core.effects import reading as effect_reading
@@ -23,8 +21,9 @@ from journal._core.log import tombstones
 from journal._core.log.streams import read_stream
 from journal._core.reports.log_entries import log_entry
 from journal._core.validation import check_int
-from journal._job_keys import EVENTS, JOBS, Topic
-from journal._records import (
+from journal._format import job_index as keys
+from journal._format.job_index import EVENTS, JOBS, Topic
+from journal._format.records import (
     ERASED,
     FAILED,
     IDEMPOTENT,
@@ -57,6 +56,7 @@ from journal._store import (
 )
 from journal.errors import JobNotFoundError
 from journal.values import LogEntry
+from journal.values.admin import Call, Duplicate, EffectDetail, JobDetail, Traceback
 
 _AWAITED_JOBS_MAX: Final = 20
 """The maximum number of jobs shown for one wait. `wait_all` may have any number of sources."""

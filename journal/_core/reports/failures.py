@@ -6,11 +6,11 @@ import re
 from itertools import islice
 from typing import Final
 
-from journal._admin_values import FailureGroup
 from journal._codec.keys import decode_key
-from journal._job_keys import FAILING
-from journal._records import JobRecord
+from journal._format.job_index import FAILING
+from journal._format.records import JobRecord
 from journal._store import Reader, digest, encode, prefix_end, scan_valid
+from journal.values.admin import FailureGroup
 
 FAILING_JOBS_MAX: Final = 10_000
 """The jobs that `failure_groups` reads. The overview page calls it every few seconds."""

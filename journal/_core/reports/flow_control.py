@@ -6,15 +6,15 @@ from collections.abc import Callable, Container, Iterable
 from datetime import tzinfo
 from typing import Any, Final
 
-from journal import _job_keys as keys
-from journal._admin_values import LimitStatus, ScheduleStatus
 from journal._core.jobs.limits.limits import Count, is_shared
 from journal._core.jobs.model.declarations import Bounds, ScheduleSpec
 from journal._core.jobs.model.reading import first_rows, get_all
 from journal._core.jobs.queue import schedules
-from journal._job_keys import LIMITS, SATURATED
-from journal._records import WorkerRow
+from journal._format import job_index as keys
+from journal._format.job_index import LIMITS, SATURATED
+from journal._format.records import WorkerRow
 from journal._store import PAGE_RECORDS, STREAMS, Reader, prefix_end
+from journal.values.admin import LimitStatus, ScheduleStatus
 
 FindZone = Callable[[str], tzinfo | None]
 """Returns the time zone with a name, or `None` if it is unknown."""

@@ -7,12 +7,12 @@ from typing import Any, Final, assert_never
 
 import msgspec
 
-from journal import _records
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import event_of
 from journal._core.validation import check_int, check_limit
-from journal._job_keys import is_ready, key_of, split_count_key, split_job_key
+from journal._format import records
+from journal._format.job_index import is_ready, key_of, split_count_key, split_job_key
 from journal._store import (
     PAGE_RECORDS,
     Reader,
@@ -22,11 +22,11 @@ from journal.errors import CorruptRecordError
 from journal.values import LogEntry
 
 _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
-    _records.OperationRecord: ("stream", "epoch", "sequence", "op_id", "actor"),
-    _records.CompactionRecord: ("stream", "epoch", "through"),
-    _records.ResetRecord: ("stream", "epoch"),
-    _records.ReplicaRecord: ("stream", "replica", "actor"),
-    _records.PrunedRecord: ("first",),
+    records.OperationRecord: ("stream", "epoch", "sequence", "op_id", "actor"),
+    records.CompactionRecord: ("stream", "epoch", "through"),
+    records.ResetRecord: ("stream", "epoch"),
+    records.ReplicaRecord: ("stream", "replica", "actor"),
+    records.PrunedRecord: ("first",),
 }
 
 JOB_EVENTS: Final = {
@@ -67,7 +67,7 @@ def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]
     return pages(check_int(after, "cursor"), check_limit(limit))
 
 
-def log_entry(row: Row[_records.LogRecord]) -> LogEntry:
+def log_entry(row: Row[records.LogRecord]) -> LogEntry:
     """Return the public form of a record."""
     if row.problem is None:
         try:
@@ -77,43 +77,43 @@ def log_entry(row: Row[_records.LogRecord]) -> LogEntry:
     return LogEntry(row.position, "corrupt", 0, {"problem": row.problem or "its key or value cannot be decoded"})
 
 
-def _decode_log_entry(row: Row[_records.LogRecord]) -> LogEntry:
+def _decode_log_entry(row: Row[records.LogRecord]) -> LogEntry:
     stored = row.record
-    if isinstance(stored, _records.EffectEntry):
+    if isinstance(stored, records.EffectEntry):
         fields = msgspec.structs.asdict(event_of(Row(row.key, row.position, stored)))
         del fields["position"], fields["at"]
-    elif isinstance(stored, _records.AppRecord):
+    elif isinstance(stored, records.AppRecord):
         fields = describe(stored, with_content=True)
-    elif isinstance(stored, _records.StepRecord):
+    elif isinstance(stored, records.StepRecord):
         fields = {"key": decode_key(stored.key), "value": decode_json(stored.value or b"null")}
-    elif isinstance(stored, _records.TombstoneRecord):
+    elif isinstance(stored, records.TombstoneRecord):
         fields = {"count": len(stored.tombstones)}
     else:
         fields = {name: getattr(stored, name) for name in _LOG_FIELDS[type(stored)]}
-        if isinstance(stored, _records.OperationRecord) and stored.payload:
+        if isinstance(stored, records.OperationRecord) and stored.payload:
             fields["operation"] = decode_json(stored.payload)
     return LogEntry(
         row.position,
-        _records.kind_of(stored),
+        records.kind_of(stored),
         stored.at,
-        fields | {"erased": True} if _records.is_erased(stored) else fields,
+        fields | {"erased": True} if records.is_erased(stored) else fields,
     )
 
 
-def describe(record: _records.AppRecord, *, with_content: bool = False) -> dict[str, Any]:
+def describe(record: records.AppRecord, *, with_content: bool = False) -> dict[str, Any]:
     """Return a record's fields for logging. `with_content` adds what a `LogEntry` may show, but a log event may not."""
     content: dict[str, Any] = {}
     match record:
-        case _records.JobRecord():
+        case records.JobRecord():
             fields = _job_fields(record)
             content = {"result": record.result, "traceback": record.traceback}
-        case _records.CallRecord():
+        case records.CallRecord():
             fields = _call_fields(record)
             content = {"arguments": record.arguments, "traceback": record.traceback}
-        case _records.EventRecord():
+        case records.EventRecord():
             fields = _event_fields(record)
             content = {"value": record.value}
-        case _records.SubmissionRecord():
+        case records.SubmissionRecord():
             parent = f"{split_job_key(record.parent)[0]}/{record.parent_id}" if record.parent else None
             fields = {
                 "stream": record.stream,
@@ -121,15 +121,15 @@ def describe(record: _records.AppRecord, *, with_content: bool = False) -> dict[
                 "due_at": record.not_before or None,
                 "parent": parent,
             }
-        case _records.LabelRecord():
+        case records.LabelRecord():
             fields = {"handler": record.handler, "op_id": record.op_id}
             content = {"labels": dict(record.labels)}
-        case _records.PauseRecord():
+        case records.PauseRecord():
             fields = {record.kind: record.name, "state": record.state}
-        case _records.ScheduleRecord():
+        case records.ScheduleRecord():
             fields = {"handler": record.name, "when": record.when, "timezone": record.timezone}
             fields["last_tick"] = record.last_tick or None
-        case _records.LimitRecord():
+        case records.LimitRecord():
             name, value = split_count_key(record.count)
             fields = {"limit": name, "by": value.hex() or None} if name else {"function": value.decode()}
             fields["held_until"] = record.held_until or None
@@ -151,7 +151,7 @@ def _job_identity(job: bytes) -> dict[str, Any]:
     return {"handler": handler, "operation_position": operation}
 
 
-def _job_fields(job: _records.JobRecord) -> dict[str, Any]:
+def _job_fields(job: records.JobRecord) -> dict[str, Any]:
     fields = _job_identity(key_of(job))
     if job.is_expired:
         return fields | {"stream": job.stream, "op_id": job.op_id, "state": "expired"}
@@ -163,14 +163,14 @@ def _job_fields(job: _records.JobRecord) -> dict[str, Any]:
     return fields
 
 
-def _call_fields(call: _records.CallRecord) -> dict[str, Any]:
+def _call_fields(call: records.CallRecord) -> dict[str, Any]:
     fields = _job_identity(call.job) | {call.kind: call.name, "due_at": call.due_at or None}
     if call.kind != "watch":
         fields["key"] = decode_key(call.key)
     return fields
 
 
-def _event_fields(event: _records.EventRecord) -> dict[str, Any]:
+def _event_fields(event: records.EventRecord) -> dict[str, Any]:
     fields = _job_identity(event.job) | {"wait": event.name}
     if event.id is not None:
         fields["event_id"] = event.id
@@ -184,7 +184,7 @@ def _event_fields(event: _records.EventRecord) -> dict[str, Any]:
 def app_event(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
     """Return the level and the name of the log event for a record of an app, given its kind and its `describe`."""
     if "status" in fields:
-        if fields["reason"] == "erased" and fields["status"] in _records.FINISHED:
+        if fields["reason"] == "erased" and fields["status"] in records.FINISHED:
             return "info", "job_erased"
         if fields.get("is_due"):
             return "info", JOB_EVENTS["pending"]

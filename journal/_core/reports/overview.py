@@ -9,8 +9,6 @@ from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
-from journal import _job_keys as keys
-from journal._admin_values import Activity, HandlerStatus, Pause, RunningCall, Status, UnconfirmedRestore, WorkerInfo
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits.pauses import read_pauses, read_saved_effects
 from journal._core.jobs.model import reading as job_reading
@@ -21,8 +19,9 @@ from journal._core.log.streams import read_stream
 from journal._core.reports.details import effect_detail, needing_attention
 from journal._core.reports.flow_control import FindZone, limit_statuses, schedule_statuses
 from journal._core.reports.search import recorded_from
-from journal._job_keys import FINISH_TIMES, status_prefix
-from journal._records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
+from journal._format import job_index as keys
+from journal._format.job_index import FINISH_TIMES, status_prefix
+from journal._format.records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
 from journal._store import (
     OPEN,
     OUTBOX,
@@ -37,6 +36,7 @@ from journal._store import (
     read_restored,
     scan_valid,
 )
+from journal.values.admin import Activity, HandlerStatus, Pause, RunningCall, Status, UnconfirmedRestore, WorkerInfo
 
 ACTIVITY_JOBS_MAX: Final = 1_000
 """`activity` reads at most this many finished jobs, and this many operations of each stream."""

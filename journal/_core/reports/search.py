@@ -14,8 +14,7 @@ from uuid import UUID
 
 import msgspec
 
-from journal import _job_keys as keys, _store as store
-from journal._admin_values import JobFilter, JobPage
+from journal import _store as store
 from journal._codec.keys import check_name
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.reading import JobName, first_rows, observed_info
@@ -23,10 +22,12 @@ from journal._core.jobs.queue.intake import check_labels
 from journal._core.log.streams import read_epoch
 from journal._core.reports.failures import GROUP_ID, group_of
 from journal._core.validation import check_int
-from journal._limits import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
-from journal._records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, TombstoneRecord
+from journal._format import job_index as keys
+from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, TombstoneRecord
 from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, Store, pack_u64, prefix_end, scan_valid
+from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.values import JobInfo
+from journal.values.admin import JobFilter, JobPage
 
 T = TypeVar("T")
 

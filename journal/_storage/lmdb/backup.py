@@ -14,28 +14,29 @@ from functools import partial
 from pathlib import PurePath
 from typing import BinaryIO, Final
 
-from journal import _platform, _store
-from journal._limits import OLDEST_FORMAT_VERSION
-from journal._records import FORMAT_VERSION, MoveRow, RestoredRow
-from journal._storage.lmdb import files, pages, verify
+from journal import _store
+from journal._format.records import FORMAT_VERSION, MoveRow, RestoredRow
+from journal._storage.lmdb import pages, paths, verify
 from journal._storage.lmdb.environment import open_private
 from journal._storage.lmdb.format import OWNERS, decode_header
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.vacuum import GROWTH_MAX, migrate_rows, put_row
 from journal._storage.transfer import MOVE_KEY, check_complete
+from journal._support import files, locks, system
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError, JournalBusyError
 
 _COPY_ATTEMPTS: Final = 3
 """How often a restore tries to copy its source. A commit to the source during a copy makes that copy unusable."""
-_NAME_BYTES_MAX: Final = 255 - len("." + files.COPY_DIRECTORY)
+_NAME_BYTES_MAX: Final = 255 - len("." + paths.COPY_DIRECTORY)
 
 
 def restore(backup: str, path: str, clock: Callable[[], int]) -> int:
     """Create a journal from a backup or an idle journal, and return its head."""
-    if not files.has_journal(backup):
+    if not paths.has_journal(backup):
         raise FileNotFoundError(errno.ENOENT, "cannot restore: no journal found", backup)
-    source = os.path.join(backup, files.DATA_FILE)
-    files.check_filesystem(path)
+    source = os.path.join(backup, paths.DATA_FILE)
+    paths.check_filesystem(path)
     pages.check_data_file(source)
     return make_copy(backup, path, partial(_copy_idle_file, source), at=clock(), size=os.path.getsize(source))
 
@@ -50,22 +51,22 @@ def make_copy(source: str, target: str, fill: Callable[[BinaryIO], None], *, at:
         raise ValueError(f"cannot copy journal {source!r} into itself ({target!r}); choose a directory outside it")
     _check_target(target)
     name = os.fsencode(os.path.basename(target))[:_NAME_BYTES_MAX].decode(errors="ignore")
-    staging = _Staging(os.path.dirname(target), f".{name}{files.COPY_DIRECTORY}")
+    staging = _Staging(os.path.dirname(target), f".{name}{paths.COPY_DIRECTORY}")
     if os.path.isdir(target):
         staging.remove()  # from a copy that was killed before the target existed
-        staging = _Staging(target, files.COPY_DIRECTORY)
+        staging = _Staging(target, paths.COPY_DIRECTORY)
     try:
-        with files.translate_errors(target, staging.file):
+        with paths.translate_errors(target, staging.file):
             staging.claim()
-            files.check_free_space(target, staging.parent, size)
+            paths.check_free_space(target, staging.parent, size)
             head = _write(source, staging.file, fill, at)
-            _platform.flush(staging.directory)
+            files.flush(staging.directory)
             _check_target(target)
             if staging.parent == target:
-                _platform.rename(staging.file, os.path.join(target, files.DATA_FILE))
+                files.rename(staging.file, os.path.join(target, paths.DATA_FILE))
             else:
-                _platform.rename(staging.directory, target)
-            _platform.flush(staging.parent)
+                files.rename(staging.directory, target)
+            files.flush(staging.parent)
         staging.remove()
     except BaseException:
         staging.remove()
@@ -74,7 +75,7 @@ def make_copy(source: str, target: str, fill: Callable[[BinaryIO], None], *, at:
 
 
 def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) -> int:
-    files.create_file(path)
+    paths.create_file(path)
     with open(path, "r+b", buffering=0) as file:
         fill(file)
     for finding in pages.check_pages(path):
@@ -85,22 +86,22 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
         for row in filter(None, copy.run(Snapshot.get, [MOVE_KEY])):
             check_complete(source, _store.decode_row(row, MoveRow))
         head = copy.run(_mark_restored, at, write=True)
-    _platform.flush(path)
+    files.flush(path)
     return head
 
 
 def _migrate(source: str, path: str) -> None:
     """Replace a copy of an earlier release's backup with one in the current format."""
     directory = os.path.dirname(path)
-    new_path = os.path.join(directory, files.NEW_DATA_FILE)
+    new_path = os.path.join(directory, paths.NEW_DATA_FILE)
     with open_private(path) as old:
         if decode_header(source, old.run(Snapshot.header), OLDEST_FORMAT_VERSION).format_version == FORMAT_VERSION:
             return
-        files.check_free_space(directory, directory, old.sizes()[2])
-        files.create_file(new_path)
+        paths.check_free_space(directory, directory, old.sizes()[2])
+        paths.create_file(new_path)
         with open_private(new_path, extra_bytes=GROWTH_MAX * os.path.getsize(path)) as new:
             migrate_rows(source, old, new)
-    _platform.rename(new_path, path)
+    files.rename(new_path, path)
 
 
 def _mark_restored(snapshot: Snapshot, at: int) -> int:
@@ -119,12 +120,12 @@ def _mark_restored(snapshot: Snapshot, at: int) -> int:
 def _copy_idle_file(path: str, file: BinaryIO) -> None:
     """Copy a data file without LMDB, which would create a lock file. The copy is consistent if no commit intervened."""
     for _ in range(_COPY_ATTEMPTS):
-        before = files.identity_of(path), files.read_metas(path)
+        before = paths.identity_of(path), paths.read_metas(path)
         with open(path, "rb") as source, open(file.fileno(), "wb", closefd=False) as copy:
             copy.seek(0)
             copy.writelines(iter(partial(source.read, _store.PAGE_BYTES_MAX), b""))
             copy.truncate()
-        if (files.identity_of(path), files.read_metas(path)) == before:
+        if (paths.identity_of(path), paths.read_metas(path)) == before:
             return
     raise JournalBusyError(os.path.dirname(path), None, "it is being written to", "close it, or call backup() instead")
 
@@ -136,8 +137,8 @@ def _check_target(target: str) -> None:
     if not os.path.isdir(parent):
         raise NotADirectoryError(errno.ENOTDIR, "cannot create the copy: its parent is not a directory", parent)
     if os.path.isdir(target):
-        if names := files.list_directory(target) - {files.COPY_DIRECTORY}:
-            found = "a journal" if files.DATA_FILE in names else f"other files ({min(names)!r})"
+        if names := paths.list_directory(target) - {paths.COPY_DIRECTORY}:
+            found = "a journal" if paths.DATA_FILE in names else f"other files ({min(names)!r})"
             raise FileExistsError(errno.EEXIST, f"the target contains {found}; {advice}", target)
     elif os.path.lexists(target):
         raise FileExistsError(errno.EEXIST, f"the target is a file; {advice}", target)
@@ -149,14 +150,14 @@ class _Staging:
     def __init__(self, parent: str, name: str) -> None:
         self.parent = parent
         self.directory = os.path.join(parent, name)
-        self.file = os.path.join(self.directory, files.DATA_FILE)
-        self._lock: _platform.DirectoryLock | None = None
+        self.file = os.path.join(self.directory, paths.DATA_FILE)
+        self._lock: locks.DirectoryLock | None = None
 
     def claim(self) -> None:
         """Create the directory, or take over the one that a killed process left."""
         while True:
             with contextlib.suppress(FileExistsError):
-                os.mkdir(self.directory, files.DIRECTORY_MODE)
+                os.mkdir(self.directory, paths.DIRECTORY_MODE)
             with contextlib.suppress(FileNotFoundError):
                 if self._lock_and_empty():
                     return
@@ -164,9 +165,9 @@ class _Staging:
 
     def remove(self) -> None:
         """Remove the directory, unless it was renamed or another copy is using it."""
-        with _platform.ignore_system_errors(), contextlib.suppress(JournalBusyError):
+        with system.ignore_system_errors(), contextlib.suppress(JournalBusyError):
             if os.path.isdir(self.directory) and not os.path.lexists(self.file):
-                _platform.flush(self.parent)  # the empty directory marks a rename that may not be durable
+                files.flush(self.parent)  # the empty directory marks a rename that may not be durable
             if self._lock_and_empty():
                 os.rmdir(self.directory)
         self._unlock()
@@ -174,16 +175,16 @@ class _Staging:
     def _lock_and_empty(self) -> bool:
         """Lock the directory and delete its data files. Return false if the directory was renamed meanwhile."""
         if self._lock is None:
-            self._lock = _platform.DirectoryLock(self.directory)
+            self._lock = locks.DirectoryLock(self.directory)
         if not self._lock.try_acquire():
-            pid, reason = _platform.lock_holder(self._lock.status), "another copy to the same target is being made"
+            pid, reason = locks.lock_holder(self._lock.status), "another copy to the same target is being made"
             raise JournalBusyError(self.directory, pid, reason, "retry when it has finished")
         if not os.path.samestat(self._lock.status, os.stat(self.directory)):
             return False
-        if others := set(os.listdir(self.directory)) - {files.DATA_FILE, files.NEW_DATA_FILE}:
+        if others := set(os.listdir(self.directory)) - {paths.DATA_FILE, paths.NEW_DATA_FILE}:
             message = f"the staging directory contains other files ({min(others)!r}); move them, then retry"
             raise FileExistsError(errno.EEXIST, message, self.directory)
-        for name in {files.DATA_FILE, files.NEW_DATA_FILE}.intersection(os.listdir(self.directory)):
+        for name in {paths.DATA_FILE, paths.NEW_DATA_FILE}.intersection(os.listdir(self.directory)):
             os.unlink(os.path.join(self.directory, name))
         return True
 

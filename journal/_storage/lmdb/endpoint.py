@@ -10,16 +10,17 @@ from typing import Any, BinaryIO
 
 import lmdb
 
-from journal import _platform, _store
-from journal._limits import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
-from journal._records import Header, MoveRow, OperationRecord
+from journal import _store
+from journal._format.records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
-from journal._storage.lmdb import backup, files, format as lmdb_format, locks, pages, ranges, vacuum, verify
+from journal._storage.lmdb import backup, format as lmdb_format, locking, pages, paths, ranges, vacuum, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._storage.transfer import MOVE_KEY
 from journal._storage.verify import LogItem
+from journal._support import system
+from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
 from journal.values import Finding
 
@@ -43,14 +44,14 @@ class LmdbEndpoint:
         )
 
     def inspect(self) -> tuple[Header | None, MoveRow | None]:
-        return self._store.inspect() if files.has_journal(self.location) else (None, None)
+        return self._store.inspect() if paths.has_journal(self.location) else (None, None)
 
     def read(self) -> contextlib.AbstractContextManager[transfer.Source]:
         return contextlib.nullcontext(self._store)
 
     def receive(self, header: Header, mark: MoveRow) -> transfer.Target:
-        if not files.has_journal(self.location):
-            with files.translate_errors(self.location, f"{self.location}/{files.DATA_FILE}"):
+        if not paths.has_journal(self.location):
+            with paths.translate_errors(self.location, f"{self.location}/{paths.DATA_FILE}"):
                 create_journal(self.location, first_rows(header, mark), WAIT_TIMEOUT_SECONDS)
         target = self._store.exclude_others()
         found, earlier = self.inspect()
@@ -106,7 +107,7 @@ class _MovingStore(LmdbStore):
 
     def exclude_others(self) -> _Target:
         """Keep other processes from opening the journal until it is closed."""
-        locks.claim_handle_lock(self.location, self._environment.descriptors[files.OWNERS_FILE])
+        locking.claim_handle_lock(self.location, self._environment.descriptors[paths.OWNERS_FILE])
         for row in _store.scan_all(self, lmdb_format.OWNERS):
             if status := self.owner_status(int.from_bytes(row.key[1:])):  # A closed handle may still run an effect.
                 raise JournalBusyError(self.location, status.pid, "an effect is being run", "stop it, then retry")
@@ -135,11 +136,11 @@ class _Target:
 
     def put_mark(self, mark: MoveRow) -> None:
         self.put_rows([_store.Row(MOVE_KEY, 0, value=_store.encode(mark))])
-        if _platform.COMMIT_NEEDS_FLUSH:
+        if system.COMMIT_NEEDS_FLUSH:
             self._environment.run(lambda _: self._environment.lmdb.sync(True))
 
     def _write(self, body: Callable[..., object], *arguments: Any) -> None:
-        with files.translate_errors(self._environment.directory, self._environment.path):
+        with paths.translate_errors(self._environment.directory, self._environment.path):
             while True:
                 with contextlib.suppress(lmdb.MapFullError):
                     self._environment.run(body, *arguments, write=True)

@@ -18,11 +18,11 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from journal import _platform
-from journal._limits import MAP_BYTES_MIN
-from journal._storage.lmdb import files, fork, guarded, locks
+from journal._storage.lmdb import fork, guarded, locking, paths
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import CLOSED, Row
+from journal._support import files, locks, processes, system
+from journal._support.sizes import MAP_BYTES_MIN
 from journal.errors import (
     CorruptRecordError,
     JournalBusyError,
@@ -95,7 +95,7 @@ class Environment:
                     subdir=path != self.path,
                     readonly=self.readonly,
                     create=False,
-                    mode=_platform.FILE_MODE,
+                    mode=files.FILE_MODE,
                     sync=True,
                     metasync=True,
                     writemap=False,  # a writable map turns a full disk into SIGBUS
@@ -110,7 +110,7 @@ class Environment:
                     raise
                 self._map_bytes //= 2  # the address space is limited, as by `ulimit -v`
             except lmdb.ReadersFullError as error:
-                if not locks.free_reader_slot(os.path.join(path, files.LMDB_LOCK_FILE)):
+                if not locking.free_reader_slot(os.path.join(path, paths.LMDB_LOCK_FILE)):
                     raise JournalBusyError(path, None, _READERS_FULL) from error
 
     def run(self, body: Callable[..., T], *arguments: Any, write: bool = False) -> T:
@@ -147,7 +147,7 @@ class Environment:
 
     def _prepare_retry(self, error: Exception) -> None:
         if isinstance(error, lmdb.MapResizedError):
-            size = max(max(m.map_bytes, (m.last_page + 1) * m.page_bytes) for m in files.read_metas(self.path))
+            size = max(max(m.map_bytes, (m.last_page + 1) * m.page_bytes) for m in paths.read_metas(self.path))
             self.exclusively(lambda: self._resize(size))
         elif isinstance(error, lmdb.PanicError):
             self.reopen()  # LMDB requires this after a failed write of a meta page
@@ -155,7 +155,7 @@ class Environment:
             with fork.lock:  # keeps the environment open
                 freed = self.lmdb is None or self.lmdb.reader_check()
             if not freed:
-                time.sleep(locks.POLL_SECONDS_MAX)
+                time.sleep(locking.POLL_SECONDS_MAX)
 
     def exclusively(self, body: Callable[[], T]) -> T:
         """Call a function while no other thread of this process is in a transaction."""
@@ -170,7 +170,7 @@ class Environment:
         for reference in self._threads.copy():
             flag = reference()
             while flag is not None and flag is not self.thread.in_transaction and flag.locked():
-                time.sleep(locks.POLL_SECONDS_MIN)
+                time.sleep(locking.POLL_SECONDS_MIN)
 
     def grow(self) -> None:
         """Double the map. Raise `JournalFullError` if it cannot grow."""
@@ -184,7 +184,7 @@ class Environment:
         if more <= 0:
             return
         # LMDB drops the old map before it tries the new one, so a failure would make the handle unusable.
-        if not _platform.has_address_space(more):
+        if not processes.has_address_space(more):
             raise JournalFullError(self.directory, f"this process lacks the address space for a map of {size} bytes")
         try:
             self.lmdb.set_mapsize(-(-size // 4_096) * 4_096)
@@ -209,14 +209,14 @@ class Environment:
             try:
                 self.lmdb = None
                 old.close()
-                if files.DATA_FILE in self.descriptors:
-                    os.close(self.descriptors.pop(files.DATA_FILE))  # Windows cannot replace an open file
+                if paths.DATA_FILE in self.descriptors:
+                    os.close(self.descriptors.pop(paths.DATA_FILE))  # Windows cannot replace an open file
                 while_closed()
                 self._open()
             except BaseException as error:
                 is_usable = False
                 try:
-                    if files.identity_of(self.path) == identity:
+                    if paths.identity_of(self.path) == identity:
                         if self.lmdb is None:
                             old.close()
                         self._open()
@@ -277,8 +277,8 @@ def open_private(path: str, *, readonly: bool = False, extra_bytes: int = 0) -> 
         yield environment
     finally:
         environment.close()
-    if _platform.MAP_SETS_FILE_SIZE and not readonly:
-        os.truncate(path, max((meta.last_page + 1) * meta.page_bytes for meta in files.read_metas(path)))
+    if system.MAP_SETS_FILE_SIZE and not readonly:
+        os.truncate(path, max((meta.last_page + 1) * meta.page_bytes for meta in paths.read_metas(path)))
 
 
 class SharedEnvironment(Environment):
@@ -286,23 +286,23 @@ class SharedEnvironment(Environment):
 
     def _open(self) -> None:
         directory, descriptors = self.directory, self.descriptors
-        self._lock_path = os.path.join(directory, files.LMDB_LOCK_FILE)
-        identity = files.identity_of(self.path)
+        self._lock_path = os.path.join(directory, paths.LMDB_LOCK_FILE)
+        identity = paths.identity_of(self.path)
         if any(other.identity == identity and other is not self for other in fork.environments):
             raise JournalLockedError(directory, os.getpid())
         if not descriptors:
             self._open_lock_files()
-        if files.DATA_FILE in descriptors:
-            os.close(descriptors.pop(files.DATA_FILE))
-        self.identity = files.identity_of(self.path)
+        if paths.DATA_FILE in descriptors:
+            os.close(descriptors.pop(paths.DATA_FILE))
+        self.identity = paths.identity_of(self.path)
         self._open_data_file()
-        descriptors[files.DATA_FILE] = _platform.open_file(self.path, os.O_RDONLY if self.readonly else os.O_RDWR)
-        locks.bind_to_lock_file(directory, descriptors[files.DATA_FILE])
+        descriptors[paths.DATA_FILE] = files.open_file(self.path, os.O_RDONLY if self.readonly else os.O_RDWR)
+        locking.bind_to_lock_file(directory, descriptors[paths.DATA_FILE])
         self._directory_stamp: object = None
         self._identities = {self.path: self.identity}
         if not self.readonly:
-            for path in (self._lock_path, os.path.join(directory, files.WRITER_LOCK_FILE)):
-                self._identities[path] = files.identity_of(path)
+            for path in (self._lock_path, os.path.join(directory, paths.WRITER_LOCK_FILE)):
+                self._identities[path] = paths.identity_of(path)
         self.lmdb.reader_check()
         # A commit writes its ID to the data file first, and then to the lock file.
         earliest = self.lmdb.info()["last_txnid"] - 1
@@ -312,38 +312,38 @@ class SharedEnvironment(Environment):
     def _open_lock_files(self) -> None:
         directory, descriptors = self.directory, self.descriptors
         if self.readonly:
-            files.check_reader_access(directory)
+            paths.check_reader_access(directory)
             # On overlayfs the first writer gets a copy of the file, which earlier readers never see. Force that copy.
-            with _platform.ignore_system_errors():
-                os.close(_platform.open_file(self.path, os.O_RDWR))
-            with _platform.ignore_system_errors():
-                descriptors[files.OWNERS_FILE] = _platform.open_file(
-                    os.path.join(directory, files.OWNERS_FILE), os.O_RDONLY
+            with system.ignore_system_errors():
+                os.close(files.open_file(self.path, os.O_RDWR))
+            with system.ignore_system_errors():
+                descriptors[paths.OWNERS_FILE] = files.open_file(
+                    os.path.join(directory, paths.OWNERS_FILE), os.O_RDONLY
                 )
         else:
-            for name in (files.OWNERS_FILE, files.WRITER_LOCK_FILE):
-                descriptors[name] = files.open_lock_file(directory, name)
-        if files.OWNERS_FILE in descriptors:
-            locks.share_handle_lock(directory, descriptors[files.OWNERS_FILE])
+            for name in (paths.OWNERS_FILE, paths.WRITER_LOCK_FILE):
+                descriptors[name] = paths.open_lock_file(directory, name)
+        if paths.OWNERS_FILE in descriptors:
+            locking.share_handle_lock(directory, descriptors[paths.OWNERS_FILE])
 
     def _open_data_file(self) -> None:
         directory = self.directory
-        if pid := _platform.first_byte_holder(self._lock_path, _platform.EXCLUSIVE):
+        if pid := locks.first_byte_holder(self._lock_path, locks.EXCLUSIVE):
             # LMDB would wait for this process without a timeout.
-            raise JournalBusyError(directory, pid, f"{files.LMDB_LOCK_FILE} is being initialized")
+            raise JournalBusyError(directory, pid, f"{paths.LMDB_LOCK_FILE} is being initialized")
         # LMDB creates the file sparse, and writing to a mapped hole on a full disk raises SIGBUS.
-        _platform.create_zeroed_file(self._lock_path, locks.READER_SLOT.size * (READERS_MAX + 2), like=self.path)
+        files.create_zeroed_file(self._lock_path, locking.READER_SLOT.size * (READERS_MAX + 2), like=self.path)
         try:
             self._open_lmdb(directory, lock=True)
         except (lmdb.InvalidError, lmdb.CorruptedError, lmdb.VersionMismatchError) as error:
-            raise files.unsupported(directory, f"a corrupt data file ({error})") from error
+            raise paths.unsupported(directory, f"a corrupt data file ({error})") from error
         except (lmdb.ReadonlyError, PermissionError) as error:
             message = f"cannot open the journal's files ({error})"
             raise PermissionError(errno.EACCES, message, directory) from error
         except lmdb.Error as error:
-            if files.error_code(error) != errno.EAGAIN:
+            if paths.error_code(error) != errno.EAGAIN:
                 raise OSError(
-                    files.error_code(error), f"LMDB cannot open the data file ({error})", directory
+                    paths.error_code(error), f"LMDB cannot open the data file ({error})", directory
                 ) from error
             reason = "LMDB needs unique PIDs, and this one is in use in another PID namespace"
             advice = "share one PID namespace (docker run --pid=container:NAME, or shareProcessNamespace in Kubernetes)"
@@ -353,8 +353,8 @@ class SharedEnvironment(Environment):
         """Return the error for a lock file and data file whose transaction IDs differ. Writing could lose commits."""
         return JournalBusyError(
             self.directory,
-            _platform.first_byte_holder(self._lock_path, _platform.SHARED),
-            f"{files.LMDB_LOCK_FILE} is in use for another data file",
+            locks.first_byte_holder(self._lock_path, locks.SHARED),
+            f"{paths.LMDB_LOCK_FILE} is in use for another data file",
             "close both journals and reopen this one; do not replace or hard-link the files of an open journal",
         )
 

@@ -9,7 +9,7 @@ import threading
 import weakref
 from typing import Final, Protocol
 
-from journal import _platform
+from journal._support import processes
 
 
 class Inheritable(Protocol):
@@ -45,4 +45,4 @@ def _after(*, in_child: bool) -> None:
         lock.release()
 
 
-_platform.on_fork(before=_before, in_parent=lambda: _after(in_child=False), in_child=lambda: _after(in_child=True))
+processes.on_fork(before=_before, in_parent=lambda: _after(in_child=False), in_child=lambda: _after(in_child=True))

@@ -14,7 +14,7 @@ from zlib import crc32
 import msgspec
 
 from journal import _store
-from journal._records import FORMAT_VERSION, Header, LogRecord, OperationRecord
+from journal._format.records import FORMAT_VERSION, Header, LogRecord, OperationRecord
 from journal.errors import UnsupportedFormatError
 
 OWNERS: Final = b"\x1f"  # owner ID -> OwnerRow

@@ -17,9 +17,9 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from journal import _platform
-from journal._limits import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
-from journal._storage.lmdb import files, locks
+from journal._storage.lmdb import locking, paths
+from journal._support import files, locks, system
+from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
 
 T = TypeVar("T")
@@ -31,9 +31,9 @@ _TXN_ID_WORD: Final = 5
 
 def open_shared(directory: str, **options: Any) -> Any:
     """Call `lmdb.open`, and wrap the environment if this platform requires it."""
-    if _platform.LMDB_USES_SEMAPHORES:
+    if system.LMDB_USES_SEMAPHORES:
         return _SemaphoreEnvironment(directory, options)
-    if _platform.MAP_SETS_FILE_SIZE:
+    if system.MAP_SETS_FILE_SIZE:
         return _FileSizedEnvironment(directory, options)
     return lmdb.open(directory, **options)
 
@@ -47,9 +47,9 @@ class _GuardedEnvironment:
         # Closing any descriptor of the lock file drops LMDB's POSIX locks, so these are closed after the environment.
         self._resources = contextlib.ExitStack()
         try:
-            self._descriptor = files.open_lock_file(directory, files.LMDB_LOCK_FILE)
+            self._descriptor = paths.open_lock_file(directory, paths.LMDB_LOCK_FILE)
             self._resources.callback(os.close, self._descriptor)
-            self._guard = _platform.FileLock(self._descriptor)
+            self._guard = locks.FileLock(self._descriptor)
             self._guarded(lambda: self._open(options))
         except BaseException:
             self.close()
@@ -64,8 +64,8 @@ class _GuardedEnvironment:
     def _guarded(self, call: Callable[[], T]) -> T:
         with self._thread_lock:
             try:
-                if not locks.poll(self._guard.try_acquire, time.monotonic() + WAIT_TIMEOUT_SECONDS):
-                    reason = f"another process, which may be suspended, has locked {files.LMDB_LOCK_FILE}"
+                if not locking.poll(self._guard.try_acquire, time.monotonic() + WAIT_TIMEOUT_SECONDS):
+                    reason = f"another process, which may be suspended, has locked {paths.LMDB_LOCK_FILE}"
                     raise JournalBusyError(self._directory, None, reason)
                 result = call()
                 self._guard.release()
@@ -99,7 +99,7 @@ class _FileSizedEnvironment(_GuardedEnvironment):
         self._guarded(lambda: self._lmdb.set_mapsize(self._fit(size)))
 
     def _fit(self, size: int) -> int:
-        file_bytes = os.path.getsize(os.path.join(self._directory, files.DATA_FILE))
+        file_bytes = os.path.getsize(os.path.join(self._directory, paths.DATA_FILE))
         return file_bytes if self._readonly else max(size, file_bytes)
 
 
@@ -121,12 +121,12 @@ class _SemaphoreEnvironment(_GuardedEnvironment):
         self._writer = keep(contextlib.closing(self._semaphore(1)))
         self._header = keep(mmap.mmap(self._descriptor, _LOCK_HEADER.size))
 
-    def _semaphore(self, index: int) -> _platform.Semaphore:
-        header = _platform.read_at(self._descriptor, _LOCK_HEADER.size, 0).ljust(_LOCK_HEADER.size, b"\0")
+    def _semaphore(self, index: int) -> locks.Semaphore:
+        header = files.read_at(self._descriptor, _LOCK_HEADER.size, 0).ljust(_LOCK_HEADER.size, b"\0")
         name = _LOCK_HEADER.unpack(header)[index].partition(b"\0")[0]
         if not name.startswith(b"/MDB"):
-            raise FileNotFoundError(f"{files.LMDB_LOCK_FILE} in {self._directory!r} does not name a semaphore")
-        return _platform.Semaphore(name)
+            raise FileNotFoundError(f"{paths.LMDB_LOCK_FILE} in {self._directory!r} does not name a semaphore")
+        return locks.Semaphore(name)
 
     def begin(self, db: None = None, parent: None = None, write: bool = False) -> Any:
         if not write:

@@ -7,17 +7,17 @@ import errno
 import time
 from functools import partial
 
-from journal._limits import MAP_BYTES_DEFAULT, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
-from journal._records import FORMAT_VERSION
-from journal._storage.lmdb import files, vacuum
+from journal._format.records import FORMAT_VERSION
+from journal._storage.lmdb import paths, vacuum
 from journal._storage.lmdb.format import decode_header
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.transfer import Progress
+from journal._support.sizes import MAP_BYTES_DEFAULT, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
 
 
 def migrate(directory: str, progress: Progress) -> int:
     """Migrate a journal unless it has the current format. Return the format that it had."""
-    if not files.has_journal(directory):
+    if not paths.has_journal(directory):
         raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
     store = _MigratingStore(
         directory,

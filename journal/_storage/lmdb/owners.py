@@ -9,21 +9,21 @@ from __future__ import annotations
 import contextlib
 import os
 
-from journal import _platform
-from journal._records import OwnerRow
+from journal._format.records import OwnerRow
 from journal._storage.lmdb.format import OWNERS, with_checksum
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import decode_row, encode, pack_u64, scan_all
+from journal._support import locks, processes
 from journal.errors import CorruptRecordError
 
 
 def claim(descriptor: int) -> tuple[int, OwnerRow]:
     """Lock an unused ID in the owners file `descriptor`. Return `(owner ID, row that identifies this process)`."""
     owner, pid = 0, os.getpid()
-    while not owner or not _platform.lock_byte(descriptor, owner, _platform.EXCLUSIVE):
+    while not owner or not locks.lock_byte(descriptor, owner, locks.EXCLUSIVE):
         owner = int.from_bytes(os.urandom(8)) >> 2
-    boot, namespace = _platform.process_scope()
-    return owner, OwnerRow(pid, _platform.process_start(pid) or 0, boot, namespace, os.fstat(descriptor).st_ino)
+    boot, namespace = processes.process_scope()
+    return owner, OwnerRow(pid, processes.process_start(pid) or 0, boot, namespace, os.fstat(descriptor).st_ino)
 
 
 def register(snapshot: Snapshot, descriptor: int, owner: int, process: OwnerRow) -> None:
@@ -31,7 +31,7 @@ def register(snapshot: Snapshot, descriptor: int, owner: int, process: OwnerRow)
     with contextlib.suppress(CorruptRecordError):
         for row in scan_all(snapshot, OWNERS):
             other, other_process = int.from_bytes(row.key[1:]), decode_row(row, OwnerRow)
-            if not _platform.is_locked(descriptor, other) and not is_alive(descriptor, other, other_process):
+            if not locks.is_locked(descriptor, other) and not is_alive(descriptor, other, other_process):
                 snapshot.txn.delete(row.key)
     key = OWNERS + pack_u64(owner)
     snapshot.txn.put(key, with_checksum(key, pack_u64(0) + encode(process)))
@@ -47,11 +47,11 @@ def read_process(snapshot: Snapshot, owner: int) -> OwnerRow | None:
 
 def is_alive(descriptor: int, owner: int, process: OwnerRow | None) -> bool:
     """Return whether another handle's `owner` may be alive, from its lock in the owners file and its `process`."""
-    has_lock = _platform.is_locked(descriptor, owner)
+    has_lock = locks.is_locked(descriptor, owner)
     if process is None or not process.boot or not process.started:
         return has_lock
     if not has_lock and os.fstat(descriptor).st_ino == process.lock_inode:
         return False
-    if (process.boot, process.namespace) != _platform.process_scope():
+    if (process.boot, process.namespace) != processes.process_scope():
         return has_lock
-    return _platform.process_start(process.pid) in (None, process.started)
+    return processes.process_start(process.pid) in (None, process.started)

@@ -18,8 +18,8 @@ from typing import Final
 import lmdb.verify
 import msgspec
 
-from journal import _platform
-from journal._storage.lmdb import files
+from journal._storage.lmdb import paths
+from journal._support import files, processes
 from journal.errors import JournalBusyError, JournalFullError, UnsupportedFormatError
 from journal.values import Finding
 
@@ -65,11 +65,11 @@ def verify_directory(directory: str) -> Iterator[Finding]:
         JournalBusyError: Another process kept the journal from being opened, usually during a vacuum.
         ChildProcessError: The subprocess could not be started.
     """
-    files.check_regular_file(directory)
+    paths.check_regular_file(directory)
     # The subprocess would report these as corruption.
-    files.check_reader_access(directory)
-    if files.LMDB_LOCK_FILE not in os.listdir(directory) and files.is_disk_full(directory):
-        raise JournalFullError(directory, f"there is no space to create {files.LMDB_LOCK_FILE}")
+    paths.check_reader_access(directory)
+    if paths.LMDB_LOCK_FILE not in os.listdir(directory) and paths.is_disk_full(directory):
+        raise JournalFullError(directory, f"there is no space to create {paths.LMDB_LOCK_FILE}")
     lines, ending = _run_verifier(directory)
     findings, last_message = [], ""
     for line in lines:
@@ -93,12 +93,12 @@ def verify_directory(directory: str) -> Iterator[Finding]:
 
 def _run_verifier(directory: str) -> tuple[list[str], str]:
     """Return the output of the subprocess and a description of how it ended."""
-    programs = _platform.python_programs()
+    programs = processes.python_programs()
     # Under uWSGI or in a frozen application, sys.executable would start the application again.
     if os.path.basename(sys.executable or "").startswith(("python", "pypy")):
         programs.insert(0, sys.executable)
     program = next((program for program in programs if os.access(program, os.X_OK)), programs[0])
-    timeout = _TIMEOUT_SECONDS + os.path.getsize(os.path.join(directory, files.DATA_FILE)) // _BYTES_PER_SECOND_MIN
+    timeout = _TIMEOUT_SECONDS + os.path.getsize(os.path.join(directory, paths.DATA_FILE)) // _BYTES_PER_SECOND_MIN
     try:
         result = subprocess.run(  # noqa: S603 - runs this package in this interpreter
             [program, "-P", "-c", _MAIN, directory, *map(str, sys.path)],
@@ -122,7 +122,7 @@ def check_data_file(path: str) -> None:
     """Raise `UnsupportedFormatError` if a data file is empty, foreign or truncated, or has corrupt meta pages."""
     found = ""
     for _ in range(_META_ATTEMPTS):
-        first, second = metas = files.read_metas(path)
+        first, second = metas = paths.read_metas(path)
         # A short file can be valid, because free pages at its end may never have been written.
         is_short = os.path.getsize(path) < (max(first.last_page, second.last_page) + 1) * first.page_bytes
         if abs(first.txn_id - second.txn_id) != 1:
@@ -131,9 +131,9 @@ def check_data_file(path: str) -> None:
             found = f"a truncated data file ({findings[0].problem})"
         else:
             return
-        if files.read_metas(path) == metas:
+        if paths.read_metas(path) == metas:
             break
-    raise files.unsupported(os.path.dirname(path), found)
+    raise paths.unsupported(os.path.dirname(path), found)
 
 
 def check_pages(path: str) -> list[Finding]:
@@ -141,24 +141,24 @@ def check_pages(path: str) -> list[Finding]:
     problems: list[str] = []
     for _ in range(_VERIFY_ATTEMPTS):
         try:
-            metas = files.read_metas(path)
+            metas = paths.read_metas(path)
             problems = lmdb.verify.verify(path, subdir=False)  # type: ignore[no-untyped-call]  # it has no annotations
             problems = problems or _check_branch_keys(path, metas)
-            if not problems or files.read_metas(path) == metas:
+            if not problems or paths.read_metas(path) == metas:
                 break
         except _PARSE_ERRORS as error:
             problems = [f"{type(error).__name__}: {error}"]
     return [Finding("file", None, problem) for problem in problems]
 
 
-def _check_branch_keys(path: str, metas: list[files.Meta]) -> list[str]:
+def _check_branch_keys(path: str, metas: list[paths.Meta]) -> list[str]:
     """Compare the keys of branch pages with their children, which the binding's verifier omits."""
     meta = max(metas, key=lambda meta: meta.txn_id)
     stack: list[tuple[int, bytes, bytes | None]] = [(meta.main_root, b"", None)]
     with open(path, "rb", buffering=0) as file:
         while stack and meta.main_root != _NO_PAGE:
             number, low, high = stack.pop()
-            page = _platform.read_at(file.fileno(), meta.page_bytes, number * meta.page_bytes)
+            page = files.read_at(file.fileno(), meta.page_bytes, number * meta.page_bytes)
             is_branch, offsets = _parse_page(page)
             if is_branch:
                 nodes = [_parse_node(page, offset) for offset in offsets]
@@ -177,13 +177,13 @@ def free_pages(path: str) -> list[tuple[int, Sequence[int]]]:
     The binding does not expose the free list. Its page counts are not enough, because a large outcome needs consecutive
     pages. If the list is corrupt, only its readable start is returned.
     """
-    meta = max(files.read_metas(path), key=lambda meta: meta.txn_id)
+    meta = max(paths.read_metas(path), key=lambda meta: meta.txn_id)
     found: list[tuple[int, Sequence[int]]] = []
     stack, seen = [meta.free_root], set()
     with open(path, "rb", buffering=0) as file, contextlib.suppress(struct.error):
         while stack and (number := stack.pop()) <= meta.last_page and number not in seen:
             seen.add(number)
-            page = _platform.read_at(file.fileno(), meta.page_bytes, number * meta.page_bytes)
+            page = files.read_at(file.fileno(), meta.page_bytes, number * meta.page_bytes)
             is_branch, offsets = _parse_page(page)
             if is_branch:
                 stack += [_parse_node(page, offset)[0] for offset in reversed(offsets)]
@@ -193,7 +193,7 @@ def free_pages(path: str) -> list[tuple[int, Sequence[int]]]:
                 txn_id, first = struct.unpack_from("<QQ", page, offset + _NODE.size)
                 data = page[offset + _NODE.size + 8 :][:size]
                 if flags & _OVERFLOW and max(first, size // 8) <= meta.last_page:
-                    data = _platform.read_at(file.fileno(), size, first * meta.page_bytes + _HEADER.size)
+                    data = files.read_at(file.fileno(), size, first * meta.page_bytes + _HEADER.size)
                 found.append((txn_id, struct.unpack_from(f"<{_U64.unpack_from(data)[0]}Q", data, 8)))
     return found
 

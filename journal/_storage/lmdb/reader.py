@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store
-from journal._records import LogRecord, PrunedRecord
+from journal._format.records import LogRecord, PrunedRecord
 from journal._storage.lmdb import format as lmdb_format
 from journal.errors import CorruptRecordError
 

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 import lmdb
 
-from journal import _platform
 from journal._storage.lmdb.environment import Environment
-from journal._storage.lmdb.files import DATA_FILE
 from journal._storage.lmdb.pages import free_pages
+from journal._storage.lmdb.paths import DATA_FILE
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.writer import Batch
 from journal._store import SpaceClass
+from journal._support import files, system
 
 OUTCOME_BYTES: Final = 256 * 1024
 """Space reserved for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""
@@ -135,18 +135,18 @@ class Reserve:
             return 0
         descriptor = self._environment.descriptors[DATA_FILE]
         size, ahead = os.fstat(descriptor).st_size, wanted + min(max(STEP_BYTES, used // 8), 8 * STEP_BYTES)
-        if _platform.MAP_SETS_FILE_SIZE:  # the rest of the file is a hole, and only LMDB may extend it
+        if system.MAP_SETS_FILE_SIZE:  # the rest of the file is a hole, and only LMDB may extend it
             size, ahead = max(self._allocated, used), min(ahead, size)
-        if self._allocated or not _platform.has_holes(descriptor):  # copying a file can turn its reserve into holes
+        if self._allocated or not files.has_holes(descriptor):  # copying a file can turn its reserve into holes
             self._allocated = size
         code = 0
         for end in (max(size, ahead), max(size, wanted)):
             try:
                 if wanted > self._allocated:
-                    _platform.allocate(descriptor, self._allocated, end)
+                    files.allocate(descriptor, self._allocated, end)
                     self._allocated, code = end, 0
             except OSError as error:
-                if error.errno not in _platform.NO_SPACE:
+                if error.errno not in files.NO_SPACE:
                     raise
                 code = error.errno
         return code

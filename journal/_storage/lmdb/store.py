@@ -14,15 +14,16 @@ from typing import BinaryIO, Final, cast
 
 import lmdb
 
-from journal import _platform, _store
-from journal._records import FORMAT_VERSION, Header, MoveRow, RestoredRow
-from journal._storage.lmdb import backup, files, fork, locks, owners, pages, vacuum, verify
+from journal import _store
+from journal._format.records import FORMAT_VERSION, Header, MoveRow, RestoredRow
+from journal._storage.lmdb import backup, fork, locking, owners, pages, paths, vacuum, verify
 from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
 from journal._storage.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
 from journal._storage.lmdb.reader import SCAN_ROWS, Item, Snapshot
 from journal._storage.lmdb.reserve import Reserve
 from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
+from journal._support import files, locks, system
 from journal.errors import CommitFailedError, CorruptRecordError, JournalClosedError, JournalFullError
 from journal.values import Finding
 
@@ -60,7 +61,7 @@ class LmdbStore:
         self._copying = threading.RLock()  # keeps a vacuum from blocking all readers while it waits for a backup
         self._tail = (-1, 0, b"")  # the transaction ID, head and digest after this handle's last append
         self._sweep_at = 0.0
-        path = os.path.join(directory, files.DATA_FILE)
+        path = os.path.join(directory, paths.DATA_FILE)
         environment = SharedEnvironment(path, readonly=readonly, map_bytes=map_size, max_bytes=max_size)
         self._environment = environment
         self._read = environment.run_readonly if readonly else environment.run
@@ -68,8 +69,8 @@ class LmdbStore:
         # Effects can run until the process dies, so the owner's lock is not released at exit.
         weakref.finalize(self, environment.discard).atexit = False
         try:
-            with files.translate_errors(directory, path):
-                if not files.has_journal(directory):
+            with paths.translate_errors(directory, path):
+                if not paths.has_journal(directory):
                     if readonly or not create:
                         message = "no journal found; check the path, or open it for writing with create=True"
                         raise FileNotFoundError(errno.ENOENT, message, directory)
@@ -82,21 +83,21 @@ class LmdbStore:
 
     def _open(self) -> None:
         directory, environment = self.location, self._environment
-        files.check_filesystem(directory)
+        paths.check_filesystem(directory)
         pages.check_data_file(environment.path)
-        if not {files.LMDB_LOCK_FILE, files.WRITER_LOCK_FILE} <= set(os.listdir(directory)):
+        if not {paths.LMDB_LOCK_FILE, paths.WRITER_LOCK_FILE} <= set(os.listdir(directory)):
             # Reject other formats before creating lock files next to them.
             with fork.lock, contextlib.suppress(lmdb.Error, MemoryError, CorruptRecordError):
-                metas = files.read_metas(environment.path)
+                metas = paths.read_metas(environment.path)
                 with open_private(environment.path, readonly=True) as private:
                     header = private.run(Snapshot.header)
-                if files.read_metas(environment.path) == metas:
+                if paths.read_metas(environment.path) == metas:
                     decode_header(directory, header, self.oldest_format)
         try:
-            locks.retry_while_busy(environment.open, self._wait_timeout)
-            self._header = locks.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
+            locking.retry_while_busy(environment.open, self._wait_timeout)
+            self._header = locking.retry_while_busy(lambda: self._read(Snapshot.header), self._wait_timeout)
         except (CorruptRecordError, lmdb.Error) as error:
-            raise files.unsupported(directory, "a corrupt header") from error
+            raise paths.unsupported(directory, "a corrupt header") from error
         self.journal_id = decode_header(directory, self._header, self.oldest_format).journal_id
         try:
             moved, row = self.get([MOVE_KEY, _store.RESTORED_KEY])
@@ -106,10 +107,10 @@ class LmdbStore:
         except CorruptRecordError:
             self.is_restored = True
         if not environment.readonly:
-            files.clean_up(directory)
-            self._lock = locks.WriterLock(directory, environment.descriptors[files.WRITER_LOCK_FILE])
+            paths.clean_up(directory)
+            self._lock = locking.WriterLock(directory, environment.descriptors[paths.WRITER_LOCK_FILE])
             self._reserve = Reserve(environment)
-            self.owner, self._process = owners.claim(environment.descriptors[files.OWNERS_FILE])
+            self.owner, self._process = owners.claim(environment.descriptors[paths.OWNERS_FILE])
 
     def head(self) -> int:
         """Return the last position of the log."""
@@ -151,7 +152,7 @@ class LmdbStore:
         """Return the status of an owner, or `None` if it has ended."""
 
         def status(snapshot: Snapshot) -> _store.OwnerStatus | None:
-            descriptor = self._environment.descriptors.get(files.OWNERS_FILE)
+            descriptor = self._environment.descriptors.get(paths.OWNERS_FILE)
             if not owner or descriptor is None:
                 return None
             if owner == self.owner:
@@ -167,7 +168,7 @@ class LmdbStore:
 
     def is_full(self) -> bool:
         """Return whether the last new work was refused for lack of space, or the disk is full."""
-        return bool(self.owner and self._reserve.is_full) or files.is_disk_full(self.location)
+        return bool(self.owner and self._reserve.is_full) or paths.is_disk_full(self.location)
 
     def in_transaction(self) -> bool:
         """Return whether the calling thread is inside an LMDB transaction."""
@@ -176,10 +177,10 @@ class LmdbStore:
     def close(self, *, linger: bool = False) -> None:
         """Close the files. With `linger`, keep the lock that shows other processes that this handle is alive."""
         with self._writing:
-            self._environment.close(keep=files.OWNERS_FILE)
+            self._environment.close(keep=paths.OWNERS_FILE)
             # Release the handle lock explicitly, because a child that was just forked may still share the file.
             for descriptor in self._environment.descriptors.values():
-                _platform.lock_byte(descriptor, 0, _platform.UNLOCKED)
+                locks.lock_byte(descriptor, 0, locks.UNLOCKED)
             if not linger:
                 self._environment.close()
 
@@ -204,14 +205,14 @@ class LmdbStore:
         batch = Batch(pendings)
         try:
             self._environment.run(self._apply, batch, write=True)
-            if _platform.COMMIT_NEEDS_FLUSH and batch.writers:
+            if system.COMMIT_NEEDS_FLUSH and batch.writers:
                 self._read(lambda _: self._environment.lmdb.sync(True))
             if batch.link:
                 self._tail = (batch.txn_id, batch.head, batch.link)
             for pending, result in batch.results:
                 pending.result = result
         except BaseException as error:
-            is_storage_error = isinstance(error, CorruptRecordError) or files.error_code(error) is not None
+            is_storage_error = isinstance(error, CorruptRecordError) or paths.error_code(error) is not None
             if batch.txn_id and self._is_committed(batch):
                 for pending, result in batch.results:
                     pending.result = result
@@ -243,7 +244,7 @@ class LmdbStore:
         if batch.head == head:
             batch.link = b""  # LMDB reuses the ID of an empty transaction, so this tail must not be cached
         elif last_id < 0:
-            owners.register(snapshot, environment.descriptors[files.OWNERS_FILE], self.owner, self._process)
+            owners.register(snapshot, environment.descriptors[paths.OWNERS_FILE], self.owner, self._process)
             batch.touched += 1
         if batch.writers:
             self._reserve.admit(txn, batch, info, batch.head - head)
@@ -255,7 +256,7 @@ class LmdbStore:
             return bool(self._read(lambda snapshot: snapshot.txn.id() >= batch.txn_id))
         except BaseException as error:
             self._environment.closed_reason = "the result of a commit is unknown"
-            if files.error_code(error) is None:
+            if paths.error_code(error) is None:
                 raise
             return False
 
@@ -295,7 +296,7 @@ class LmdbStore:
 
     def _disk_error(self, error: BaseException) -> JournalFullError | CommitFailedError:
         """Classify a failed write. Unless the disk is full, disable the handle: no commit may build on a failed flush."""
-        if reason := files.full_disk_reason(self._environment.path, error):
+        if reason := paths.full_disk_reason(self._environment.path, error):
             return JournalFullError(self.location, reason)
         reason = f"{type(error).__name__}: {error}"
         self._environment.closed_reason = f"a commit failed ({reason})"
@@ -319,7 +320,7 @@ class LmdbStore:
     def _check_not_overwritten(self, snapshot: Snapshot, known_head: int) -> None:
         """Disable the handle if the file now holds another journal, or an older state of this one."""
         if snapshot.header() != self._header or snapshot.head() < known_head:
-            self._environment.closed_reason = f"its {files.DATA_FILE} was overwritten while open"
+            self._environment.closed_reason = f"its {paths.DATA_FILE} was overwritten while open"
             raise JournalClosedError(self.location, self._environment.closed_reason)
 
     # Maintenance
@@ -379,15 +380,15 @@ class LmdbStore:
         environment = self._environment
         with self._copying, self._writing:
             self._check_same_file()
-            descriptor = environment.descriptors[files.OWNERS_FILE]
+            descriptor = environment.descriptors[paths.OWNERS_FILE]
 
             def unlock() -> None:
                 self._lock.reset()
-                locks.share_handle_lock(self.location, descriptor)
+                locking.share_handle_lock(self.location, descriptor)
 
             self._tail, self._reserve = (-1, self._tail[1], b""), Reserve(environment)
             try:
-                locks.claim_handle_lock(self.location, descriptor)
+                locking.claim_handle_lock(self.location, descriptor)
                 self._lock.acquire(time.monotonic() + self._wait_timeout)
                 freed = vacuum.replace(environment, fill)
                 unlock()
@@ -415,26 +416,26 @@ def create_journal(directory: str, rows: list[Item], wait_timeout: float) -> Non
     parent = os.path.dirname(os.path.abspath(directory))
     try:
         with contextlib.suppress(FileExistsError):
-            os.mkdir(directory, files.DIRECTORY_MODE)
-            _platform.flush(parent)
+            os.mkdir(directory, paths.DIRECTORY_MODE)
+            files.flush(parent)
     except FileNotFoundError:
         raise FileNotFoundError(
             errno.ENOENT, "cannot create journal: parent directory does not exist", parent
         ) from None
-    files.check_filesystem(directory)
-    path = os.path.join(directory, files.NEW_DATA_FILE)
-    with open(files.open_lock_file(directory, files.WRITER_LOCK_FILE), "rb", buffering=0) as file:
-        lock = locks.WriterLock(directory, file.fileno())
+    paths.check_filesystem(directory)
+    path = os.path.join(directory, paths.NEW_DATA_FILE)
+    with open(paths.open_lock_file(directory, paths.WRITER_LOCK_FILE), "rb", buffering=0) as file:
+        lock = locking.WriterLock(directory, file.fileno())
         try:
             lock.acquire(time.monotonic() + wait_timeout)
-            if not files.has_journal(directory):
-                files.clean_up(directory)
-                files.create_file(path)
+            if not paths.has_journal(directory):
+                paths.clean_up(directory)
+                paths.create_file(path)
                 with open_private(path) as new:
                     new.run(vacuum.append_rows, rows, write=True)
-                files.install_new_file(directory)
+                paths.install_new_file(directory)
         except lmdb.Error as error:
-            if files.full_disk_reason(path, error):
+            if paths.full_disk_reason(path, error):
                 raise
             raise CommitFailedError(directory, f"{type(error).__name__}: {error}") from error
         finally:

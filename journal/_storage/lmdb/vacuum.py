@@ -11,14 +11,15 @@ import os
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from journal import _platform, _store
-from journal._limits import OLDEST_FORMAT_VERSION
-from journal._records import FORMAT_VERSION, Header, OperationRecord, ResetRecord, RestoredRow
+from journal import _store
+from journal._format.records import FORMAT_VERSION, Header, OperationRecord, ResetRecord, RestoredRow
 from journal._storage import conversion
-from journal._storage.lmdb import files, format as lmdb_format, locks, ranges, verify
+from journal._storage.lmdb import format as lmdb_format, locking, paths, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.verify import LogItem
+from journal._support import files, system
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError
 
 GROWTH_MAX: Final = 4
@@ -30,26 +31,26 @@ def replace(old: Environment, fill: Callable[[Environment, Environment], None]) 
 
     The caller must have called `claim_handle_lock`, and must hold the writer lock.
     """
-    directory, path = old.directory, os.path.join(old.directory, files.NEW_DATA_FILE)
+    directory, path = old.directory, os.path.join(old.directory, paths.NEW_DATA_FILE)
     if os.path.islink(old.path):
         raise OSError(errno.ELOOP, "cannot replace a symbolic link; link the journal's directory instead", old.path)
-    files.clean_up(directory)
+    paths.clean_up(directory)
     size = os.path.getsize(old.path)
     try:
-        with files.translate_errors(directory, path):
-            files.check_free_space(directory, directory, old.sizes()[2])
-            files.create_file(path)
-            _platform.copy_permissions(old.path, path)
+        with paths.translate_errors(directory, path):
+            paths.check_free_space(directory, directory, old.sizes()[2])
+            paths.create_file(path)
+            files.copy_permissions(old.path, path)
             with open_private(path, extra_bytes=GROWTH_MAX * size) as new:
                 fill(old, new)
                 verify.require_valid(new.run)
-            _platform.flush(path)
-            locks.claim_handle_lock(directory, old.descriptors[files.OWNERS_FILE])
-            old.reopen(lambda: files.install_new_file(directory))
+            files.flush(path)
+            locking.claim_handle_lock(directory, old.descriptors[paths.OWNERS_FILE])
+            old.reopen(lambda: paths.install_new_file(directory))
     except BaseException:
-        with _platform.ignore_system_errors():
+        with system.ignore_system_errors():
             os.unlink(path)
-            files.clean_up(directory)
+            paths.clean_up(directory)
         raise
     return size - os.path.getsize(old.path)
 

@@ -8,7 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _records, _store
+from journal import _store
+from journal._format import records
 from journal._storage.lmdb import format as lmdb_format
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
@@ -19,10 +20,10 @@ Read = Callable[..., Any]
 """Calls `function(snapshot, *arguments)`, like `Environment.run`."""
 
 _ROW_TYPES: Final = {
-    _store.RESTORED_KEY: _records.RestoredRow,
-    _store.CURSORS: _records.CursorRow,
-    _store.SNAPSHOTS: _records.SnapshotRow,
-    _store.DELETIONS: _records.DeletionRow,
+    _store.RESTORED_KEY: records.RestoredRow,
+    _store.CURSORS: records.CursorRow,
+    _store.SNAPSHOTS: records.SnapshotRow,
+    _store.DELETIONS: records.DeletionRow,
 }
 
 
@@ -92,10 +93,10 @@ class _Verifier(Verifier):
 
 
 def _operations(page: list[LogItem]) -> list[tuple[int, str]]:
-    return [(position, record.stream) for position, record, _, _ in page if type(record) is _records.OperationRecord]
+    return [(position, record.stream) for position, record, _, _ in page if type(record) is records.OperationRecord]
 
 
-def _record_at(snapshot: Snapshot, position: int) -> _records.LogRecord | None:
+def _record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
     (record,) = lmdb_format.decode_records([snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING])
     return None if isinstance(record, str) else record
 

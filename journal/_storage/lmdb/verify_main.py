@@ -8,12 +8,12 @@ from typing import Final
 
 import msgspec
 
-from journal._limits import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
-from journal._records import FORMAT_VERSION
-from journal._storage.lmdb import files, locks, pages, verify
+from journal._format.records import FORMAT_VERSION
+from journal._storage.lmdb import locking, pages, paths, verify
 from journal._storage.lmdb.environment import SharedEnvironment
 from journal._storage.lmdb.format import decode_header
 from journal._storage.lmdb.reader import Snapshot
+from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError, JournalError, UnsupportedFormatError
 from journal.values import Finding
 
@@ -23,11 +23,11 @@ _STDOUT: Final = 1
 def main(directory: str) -> None:
     """Verify the pages and then the records. Print each finding at once, because LMDB may kill the process."""
     _print(pages.STARTED.encode())
-    path = os.path.join(directory, files.DATA_FILE)
+    path = os.path.join(directory, paths.DATA_FILE)
     environment = SharedEnvironment(path, readonly=True, map_bytes=MAP_BYTES_MIN)
     try:
         pages.check_data_file(path)
-        locks.retry_while_busy(environment.open, WAIT_TIMEOUT_SECONDS)
+        locking.retry_while_busy(environment.open, WAIT_TIMEOUT_SECONDS)
         _report(environment.run_readonly(lambda _: pages.check_pages(path)))
         decode_header(directory, environment.run_readonly(Snapshot.header))
         environment.run_readonly(lambda snapshot: _report(verify.check_snapshot(snapshot)))

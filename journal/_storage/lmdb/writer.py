@@ -11,7 +11,7 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from journal import _store
-from journal._records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
+from journal._format.records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
 from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites

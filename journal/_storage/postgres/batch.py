@@ -12,7 +12,7 @@ from zlib import crc32
 
 import msgspec
 
-from journal._records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
+from journal._format.records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, describe
 from journal._storage.postgres.reader import rows_for

@@ -18,9 +18,10 @@ import msgspec
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus
 
-from journal import _platform
 from journal._storage.postgres.url import Address
-from journal.errors import JournalClosedError, JournalUnavailableError, error_text
+from journal._support import processes
+from journal._support.redaction import error_text
+from journal.errors import JournalClosedError, JournalUnavailableError
 
 T = TypeVar("T")
 
@@ -107,7 +108,7 @@ class Connection:
 
     def _receive(self, deadline: float, *, is_sending: bool) -> None:
         seconds = min(max(deadline - time.monotonic(), 0), MAINTENANCE_SECONDS)
-        if not _platform.wait_for_socket(self._pgconn.socket, seconds, or_writable=is_sending):
+        if not processes.wait_for_socket(self._pgconn.socket, seconds, or_writable=is_sending):
             # A server process that waits for a standby would keep its slot after the connection is closed.
             if psycopg.capabilities.has_cancel_safe():
                 with contextlib.suppress(psycopg.Error):
@@ -236,4 +237,4 @@ def _abandon_connections() -> None:
         connection.abandon()
 
 
-_platform.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_abandon_connections)
+processes.on_fork(before=lambda: None, in_parent=lambda: None, in_child=_abandon_connections)

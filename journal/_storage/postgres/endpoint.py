@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from journal._job_keys import CLAIMS
-from journal._records import Header, MoveRow, OperationRecord
+from journal._format.job_index import CLAIMS
+from journal._format.records import Header, MoveRow, OperationRecord
 from journal._storage import transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import pack_bigint, to_jsonb

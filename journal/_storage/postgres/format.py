@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, key_text
-from journal._records import EffectEntry, LogRecord, OperationRecord, StepRecord, kind_of
+from journal._format.records import EffectEntry, LogRecord, OperationRecord, StepRecord, kind_of
 from journal._store import MISSING, Row, index_keys
 
 PackedRow = tuple[bytes, int, bytes | None, int | None, int | None, bytes | None]

@@ -14,8 +14,7 @@ from zlib import crc32
 import msgspec
 
 from journal import _store
-from journal._limits import OLDEST_FORMAT_VERSION
-from journal._records import OperationRecord, ResetRecord
+from journal._format.records import OperationRecord, ResetRecord
 from journal._storage import conversion, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import to_jsonb
@@ -23,6 +22,7 @@ from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection,
 from journal._storage.postgres.format import from_hex, load_row, to_hex, to_literal
 from journal._storage.postgres.url import parse_url
 from journal._storage.verify import PAGE_ROWS, LogItem
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError, JournalBusyError
 
 # The new routines must belong to the owner of the tables, even if a superuser runs the migration. Locking the header

@@ -9,10 +9,10 @@ import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import scalar_row
 
-from journal._imports import is_instance
-from journal._records import OutboxRow
+from journal._format.records import OutboxRow
 from journal._storage.postgres.store import PostgresStore
 from journal._store import encode
+from journal._support.imports import is_instance
 
 _ENQUEUE: Final = "SELECT :schema.enqueue_v1(%s, %s)"
 _SEND: Final = "SELECT :schema.send_v2(%s, %s)"

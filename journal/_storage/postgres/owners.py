@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _platform
 from journal._storage.postgres.binary import to_jsonb
 from journal._storage.postgres.client import REPLY_SECONDS, Client
 from journal._storage.postgres.session import MANAGE
+from journal._support import processes
 
 HEARTBEAT_SECONDS: Final = 5.0
 """The interval between heartbeats. It is a quarter of the header's `silent_after`, after which an owner is silent."""
@@ -40,25 +40,25 @@ class Heartbeat:
         self.owner = 0 if readonly else secrets.randbits(62) + 1
         self._client = client
         pid = os.getpid()
-        row = {"owner": self.owner, "pid": pid, "process_start": _platform.process_start(pid) or 0, **_machine()}
+        row = {"owner": self.owner, "pid": pid, "process_start": processes.process_start(pid) or 0, **_machine()}
         self._row = to_jsonb(row)
         self._action = b"open"  # Only the first heartbeat is flushed. If a crash lost it, the owner would seem silent.
-        self._offset = time.time_ns() - _platform.uptime_ns()
+        self._offset = time.time_ns() - processes.uptime_ns()
         self._answered_at: int | None = None  # when the last answered heartbeat was sent; `None` after a failure
         self._reconnected_at: int | None = None
 
     def now(self) -> int:
         """Return the server's time in nanoseconds since the epoch, to within one round trip."""
-        return _platform.uptime_ns() + self._offset
+        return processes.uptime_ns() + self._offset
 
     def send(self, seconds: float = REPLY_SECONDS) -> None:
         """Send a heartbeat, and adjust `now` by the smallest amount that fits the server time in the reply."""
         sql, parameters = (MANAGE, (self._action, self._row)) if self.owner else ("SELECT :schema.clock()", ())
-        sent = _platform.uptime_ns()
+        sent = processes.uptime_ns()
         server = int.from_bytes(self._client.execute(sql, parameters, seconds))
-        self._offset = min(max(self._offset, server - _platform.uptime_ns()), server - sent)
+        self._offset = min(max(self._offset, server - processes.uptime_ns()), server - sent)
         if self._action == b"heartbeat" and not self._is_connected():
-            self._reconnected_at = _platform.uptime_ns()
+            self._reconnected_at = processes.uptime_ns()
         self._answered_at = sent
         self._action = b"heartbeat"
 
@@ -87,7 +87,7 @@ class Heartbeat:
     def _is_connected(self) -> bool:
         # An overdue heartbeat reveals an outage that no failure has shown yet, and also a suspension of this process.
         answered_at = self._answered_at
-        return answered_at is not None and _platform.uptime_ns() - answered_at < 2 * HEARTBEAT_SECONDS * 1e9
+        return answered_at is not None and processes.uptime_ns() - answered_at < 2 * HEARTBEAT_SECONDS * 1e9
 
 
 def read_owners(client: Client, condition: str = "true") -> list[Owner]:
@@ -98,10 +98,10 @@ def read_owners(client: Client, condition: str = "true") -> list[Owner]:
 
 def _has_died(row: dict[str, Any]) -> bool:
     is_local = row["process_start"] and row["process_scope"] and _machine().items() <= row.items()
-    return bool(is_local) and _platform.process_start(row["pid"]) not in (None, row["process_start"])
+    return bool(is_local) and processes.process_start(row["pid"]) not in (None, row["process_start"])
 
 
 def _machine() -> dict[str, str]:
-    boot, namespace = _platform.process_scope()
+    boot, namespace = processes.process_scope()
     host = socket.gethostname().encode("ascii", "backslashreplace").decode()
     return {"host": host, "process_scope": f"{boot}/{namespace}" if boot and namespace else ""}

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from journal._records import PrunedRecord
+from journal._format.records import PrunedRecord
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, load_row
 from journal._store import (

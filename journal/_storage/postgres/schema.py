@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._records import FORMAT_VERSION, Header, MoveRow
+from journal._format.records import FORMAT_VERSION, Header, MoveRow
 from journal._storage.postgres.client import (
     LOCK_TIMEOUT,
     MAINTENANCE_SECONDS,

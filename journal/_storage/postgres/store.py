@@ -13,7 +13,6 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
-from journal import _platform
 from journal._storage.lmdb.endpoint import write_backup
 from journal._storage.postgres import owners
 from journal._storage.postgres.binary import to_array, to_jsonb
@@ -28,6 +27,7 @@ from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
 from journal._store import CLOSED, Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
+from journal._support import processes
 from journal.errors import JournalError, JournalUnavailableError
 from journal.values import Finding
 
@@ -113,7 +113,7 @@ class PostgresStore(QueryReader):
         return _UnconfirmedReader(partial(self._send_unconfirmed, basis), {})
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
-        asked_at = _platform.uptime_ns()
+        asked_at = processes.uptime_ns()
         with self._read_slot():
             found = owners.read_owners(self.client, f"owner = {owner:d}")
             status, pid, host = "silent", 0, None

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._records import INTENT, EffectEntry
+from journal._format.records import INTENT, EffectEntry
 from journal._storage.postgres.batch import Batch, Result, WriteTooLargeError
 from journal._storage.postgres.client import (
     DISK_FULL,

@@ -18,16 +18,17 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.queue.claims import Queue, Result
 from journal._core.jobs.services import timers
-from journal._job_keys import key_of
-from journal._records import JobRecord
+from journal._format.job_index import key_of
+from journal._format.records import JobRecord
 from journal._runtime.threads import Wakeup
 from journal._store import TIME_MAX, Conflict, Decision, Row, Write
+from journal._support.redaction import error_text
 from journal.app.results import RESULT_STATUSES
 from journal.app.session import Session, Sessions
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Services
 from journal.app.worker.slots import Ended, Slots, Task
-from journal.errors import CorruptRecordError, JournalBusyError, JournalUnavailableError, error_text
+from journal.errors import CorruptRecordError, JournalBusyError, JournalUnavailableError
 from journal.values import Cursor, Recovered
 
 SHUTDOWN_SECONDS: Final = 30

@@ -16,13 +16,14 @@ from journal._core.jobs.running.branches import QUIET_SECONDS, TIMER_SECONDS
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
 from journal._core.validation import describe_mistake
-from journal._job_keys import Topic
-from journal._limits import VALUE_BYTES_MAX
+from journal._format.job_index import Topic
 from journal._runtime.threads import call_on_loop
+from journal._support.marks import mark_misuse
+from journal._support.redaction import error_text, traceback_text
+from journal._support.sizes import VALUE_BYTES_MAX
 from journal.app.context import JobScope, enter_job
 from journal.app.session import Session, Sessions
 from journal.app.tasks import Task, application_function, describe_task
-from journal.errors import error_text, mark_misuse, traceback_text
 
 _STUCK_SECONDS: Final = 5
 """How long a suspended handler with threads gets to unwind. It may be waiting for a thread that the suspension ended."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, cast
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits import permits
 from journal._core.jobs.model import reading
@@ -21,9 +21,10 @@ from journal._core.jobs.services import deployments, lookups, rescue, timers, to
 from journal._core.log import outbox
 from journal._core.removal.retention import Retention
 from journal._core.requests import Steps, unconfirmed
-from journal._limits import RECONCILE_TIMEOUT_SECONDS
-from journal._records import WorkerRow
+from journal._format import job_index as keys
+from journal._format.records import WorkerRow
 from journal._store import Row, Write
+from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
 from journal.app.decorators import EffectDefinition
 from journal.app.session import Session
 from journal.app.worker.slots import Slots, Task

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from journal._core.jobs.changes.endings import Ending
-from journal._job_keys import DEATHS_OF_SUSPECT
-from journal._masking import start_hiding
+from journal._format.job_index import DEATHS_OF_SUSPECT
 from journal._runtime.threads import ThreadCall
+from journal._support.redaction import start_hiding
 from journal.app.session import Session
 from journal.app.worker.runner import Runner
 

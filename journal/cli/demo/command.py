@@ -17,7 +17,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress
 from rich.table import Column, Table
 
 import journal
-from journal import _platform
+from journal._support import processes
 from journal.cli.common import EXIT_FOUND, AsJson, fail, handle_errors, print_json
 from journal.cli.demo.deliveries import generate_deliveries, read_deliveries
 from journal.cli.demo.service import SERVICES
@@ -167,9 +167,9 @@ def _directory(keep: Path | None) -> Iterator[Path]:
 def _signals() -> Iterator[None]:
     """Clean up on SIGTERM as on Ctrl-C, and ignore the SIGPIPE caused by writing to a killed service."""
     sigterm = signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
-    sigpipe = _platform.set_sigpipe(signal.SIG_IGN)
+    sigpipe = processes.set_sigpipe(signal.SIG_IGN)
     try:
         yield
     finally:
         signal.signal(signal.SIGTERM, sigterm)
-        _platform.set_sigpipe(sigpipe)
+        processes.set_sigpipe(sigpipe)

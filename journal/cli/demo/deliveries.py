@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from journal._codec.payloads import Codec, ValueRejectedError
-from journal._limits import VALUE_BYTES_MAX
+from journal._support.sizes import VALUE_BYTES_MAX
 
 # These limits make a delivery fit in an operation, and its ID in an effect key.
 _ID_BYTES_MAX = 512

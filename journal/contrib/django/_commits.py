@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from journal._codec.payloads import decode_json
-from journal._records import OutboxRow
+from journal._format.records import OutboxRow
 from journal.app.handlers import handler_named
 from journal.app.session import Sessions
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from journal import App
-from journal._records import OutboxRow
+from journal._format.records import OutboxRow
 from journal._runtime.handle import is_postgres_url
 from journal.app.session import Session, Sessions
 from journal.contrib.django._commits import apply_on_commit

@@ -18,10 +18,10 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from journal import Handler, JobInfo, JobNotFoundError, JournalError, NotPerformed
+from journal._support.redaction import traceback_text
 from journal.admin import Admin, JobDetail
 from journal.app.decorators import allow_large_result, without_secrets
 from journal.contrib.django import get_app, submit
-from journal.errors import traceback_text
 
 try:
     from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, signals

@@ -16,12 +16,12 @@ from pydantic_core import to_jsonable_python
 
 from journal import App, EffectFailedError, Found, Retry, current_attempt
 from journal._core.jobs.model.reading import info_of
+from journal._support.marks import mark_misuse
 from journal.app.context import require_job
 from journal.app.decorators import allow_large_result, without_secrets
 from journal.contrib.pydantic_ai import _functions, _rejections, _tools
 from journal.contrib.pydantic_ai._names import ToolNames
 from journal.contrib.pydantic_ai._runs import Key, Runs
-from journal.errors import mark_misuse
 
 Body = Callable[[], Awaitable[Any]]
 

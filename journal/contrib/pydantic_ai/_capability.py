@@ -11,10 +11,10 @@ from typing import Any
 from pydantic_ai import RunContext, UserError, durable_exec
 
 from journal import App, Retry
+from journal._support.marks import mark_misuse
 from journal.contrib.pydantic_ai import _functions
 from journal.contrib.pydantic_ai._backend import Backend, Body
 from journal.contrib.pydantic_ai._waits import Waiter
-from journal.errors import mark_misuse
 
 
 class JournalDurability(durable_exec.BaseDurabilityCapability[Any]):

@@ -21,8 +21,8 @@ from pydantic_ai.models import Model
 from pydantic_ai.toolsets import DynamicToolset
 
 from journal import App
+from journal._support.marks import mark_misuse
 from journal.contrib.pydantic_ai._tools import is_mcp
-from journal.errors import mark_misuse
 
 _RUN_PARTS: Final = (
     "output_schema",

@@ -14,8 +14,8 @@ from typing import Any, Final
 from pydantic_ai import exceptions
 
 from journal import EffectFailedError
-from journal._limits import TEXT_CHARS_MAX
-from journal.errors import mark_misuse
+from journal._support.marks import mark_misuse
+from journal._support.sizes import TEXT_CHARS_MAX
 
 _KINDS: Final = (
     exceptions.ModelContextWindowExceededError,

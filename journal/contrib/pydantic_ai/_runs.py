@@ -14,7 +14,7 @@ from pydantic_ai import RunContext, UserError
 from pydantic_core import to_json
 
 from journal import JobInfo
-from journal.errors import mark_misuse
+from journal._support.marks import mark_misuse
 
 Key = tuple[str | int, ...]
 

@@ -20,7 +20,7 @@ from pydantic_ai import FunctionToolset, ModelRetry
 from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
 from journal import EffectEvent, NotPerformed
-from journal._imports import is_instance
+from journal._support.imports import is_instance
 
 _REFUSALS: Final = (-32601, -32602)
 """The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""

@@ -20,7 +20,7 @@ from journal import (
     NotPerformed,
     Uncertain,
 )
-from journal._records import OutboxRow
+from journal._format.records import OutboxRow
 from journal._store import REFUSED, encode
 from journal.admin import Admin
 from tests.support.apps import DAY

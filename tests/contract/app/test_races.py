@@ -13,7 +13,7 @@ from journal import App, NotPerformed
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.model.topics import Inbox
 from journal._core.log import append
-from journal._job_keys import JOB_STATUSES, JOBS, name_key
+from journal._format.job_index import JOB_STATUSES, JOBS, name_key
 from journal._store import Pending, Row, prefix_end
 from journal.testing import ManualClock, fast_forward
 from tests.support.rows import before_call

@@ -31,7 +31,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running import recording
 from journal._core.removal import deletion, expiry, retention
-from journal._records import LATE, VIA_RESOLVE, EffectEntry
+from journal._format.records import LATE, VIA_RESOLVE, EffectEntry
 from journal._storage.lmdb.format import log_key
 from journal.admin import Admin
 from journal.testing import ManualClock

@@ -14,7 +14,7 @@ from journal import (
     EffectFailedError,
     NotPerformed,
 )
-from journal._records import HandlerRow
+from journal._format.records import HandlerRow
 from journal._runtime.async_driver import AsyncDriver
 from journal._store import encode
 from tests.support.apps import CHARGE, DAY, Crash, Deploy, Service, by_order, status

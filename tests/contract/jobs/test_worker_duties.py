@@ -16,7 +16,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.queue import lanes
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.services import lookups
-from journal._job_keys import TIMERS
+from journal._format.job_index import TIMERS
 from journal.app.worker import dispatcher, services
 from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.races import Races

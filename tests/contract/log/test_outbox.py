@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal._core.log import outbox
-from journal._records import OutboxRow
+from journal._format.records import OutboxRow
 from journal._store import OUTBOX, Pending, Row, Write, encode, pack_u64
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)

@@ -17,7 +17,7 @@ from journal import (
     Reducer,
     SequenceConflictError,
 )
-from journal._records import CompactionRecord
+from journal._format.records import CompactionRecord
 from tests.support.accounts import Account, apply_entry, put, summing
 from tests.support.rows import commit, save_snapshot, snapshot_of
 

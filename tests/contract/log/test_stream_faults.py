@@ -21,7 +21,7 @@ from journal import (
 )
 from journal._core.log import append
 from journal._core.removal import pruning
-from journal._records import CompactionRecord, DeletionRow
+from journal._format.records import CompactionRecord, DeletionRow
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key
 from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, PASSED, STREAMS, encode, pack_u64

@@ -7,7 +7,7 @@ from typing import Any
 import lmdb.verify
 import pytest
 
-from journal._storage.lmdb import files, pages
+from journal._storage.lmdb import pages, paths
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Workspace
@@ -40,7 +40,7 @@ def open_with_pauses(workspace: Workspace, pause_at: int) -> int:
 
     def trace(frame: FrameType, event: str, argument: object) -> Any:
         nonlocal left
-        if frame.f_code.co_filename not in {files.__file__, pages.__file__, lmdb.verify.__file__}:
+        if frame.f_code.co_filename not in {paths.__file__, pages.__file__, lmdb.verify.__file__}:
             return None
         if event == "line" and frame.f_code.co_filename != lmdb.verify.__file__:
             lines.reach("file check")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from journal._storage.lmdb import files
+from journal._storage.lmdb import paths
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Service, Workspace
 from tests.faults.crash.support.state import check_all, recover
@@ -38,10 +38,10 @@ def test_concurrent_creation_yields_one_journal(processes: Processes, workspace:
 def test_partially_created_journal_is_recreated(processes: Processes, workspace: Workspace, content: bytes) -> None:
     """A crash inside LMDB can leave arbitrary bytes in the temporary data file."""
     workspace.path.mkdir()
-    for name in files.WRITER_LOCK_FILE, files.NEW_DATA_FILE, files.RENAME_MARK_FILE:
-        (workspace.path / name).write_bytes(b"" if name == files.WRITER_LOCK_FILE else content)
+    for name in paths.WRITER_LOCK_FILE, paths.NEW_DATA_FILE, paths.RENAME_MARK_FILE:
+        (workspace.path / name).write_bytes(b"" if name == paths.WRITER_LOCK_FILE else content)
 
     recovery, state = processes.run(recover, workspace)
 
     check_all(workspace, recovery, state)
-    assert {files.NEW_DATA_FILE, files.RENAME_MARK_FILE}.isdisjoint(path.name for path in workspace.path.iterdir())
+    assert {paths.NEW_DATA_FILE, paths.RENAME_MARK_FILE}.isdisjoint(path.name for path in workspace.path.iterdir())

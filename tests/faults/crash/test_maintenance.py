@@ -9,7 +9,7 @@ import threading
 import pytest
 
 import journal
-from journal._storage.lmdb import files
+from journal._storage.lmdb import paths
 from tests.faults.crash.scenarios import AFTER, BEFORE, Setup, first_key
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import KILLED, Processes, send_to_parent
@@ -21,7 +21,7 @@ from tests.faults.crash.support.sweep import Act, crash_at_each_point, run_with_
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 BACKUP, RESTORED = "backup", "restored"
-JOURNAL_FILES = {files.DATA_FILE, files.LMDB_LOCK_FILE, files.OWNERS_FILE, files.WRITER_LOCK_FILE}
+JOURNAL_FILES = {paths.DATA_FILE, paths.LMDB_LOCK_FILE, paths.OWNERS_FILE, paths.WRITER_LOCK_FILE}
 SETUPS = [Setup("deduplicating", BEFORE), Setup("queryable", AFTER), Setup("authoritative"), Setup("queryable")]
 
 
@@ -98,7 +98,7 @@ def test_crash_during_vacuum_or_rebuild_preserves_the_journal(
     before = processes.run(inspect_journal, workspace)
 
     def check(killed: Workspace, _: int) -> None:
-        assert (killed.path / files.DATA_FILE).stat().st_size > 0
+        assert (killed.path / paths.DATA_FILE).stat().st_size > 0
         assert processes.run(inspect_journal, killed) == before
         assert {path.name for path in killed.path.iterdir()} == JOURNAL_FILES
         assert processes.run(run_with_injector, killed, act, "files", NEVER) > 0
@@ -123,13 +123,13 @@ def test_crash_during_backup_or_restore_leaves_no_partial_copy(
 
     def check(killed: Workspace, _: int) -> None:
         target = path_in(killed, name)
-        if not (target / files.DATA_FILE).exists():
+        if not (target / paths.DATA_FILE).exists():
             assert processes.run(run_with_injector, killed, act, "files", NEVER) > 0
         # A crash just after the rename leaves an empty staging directory, which the next `open` removes.
-        left = {files.COPY_DIRECTORY} if target_exists else set()
-        assert {path.name for path in target.iterdir()} - left == {files.DATA_FILE}
+        left = {paths.COPY_DIRECTORY} if target_exists else set()
+        assert {path.name for path in target.iterdir()} - left == {paths.DATA_FILE}
         assert processes.run(inspect_copy, str(target)) == (before.head, operations, [], True)
-        assert files.COPY_DIRECTORY not in {path.name for path in target.iterdir()}
+        assert paths.COPY_DIRECTORY not in {path.name for path in target.iterdir()}
         assert [path.name for path in target.parent.iterdir() if path.name.startswith(".")] == []
         assert processes.run(inspect_journal, killed) == before
 

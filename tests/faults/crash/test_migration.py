@@ -12,10 +12,11 @@ import lmdb
 import pytest
 
 import journal
-from journal import JournalBusyError, UnsupportedFormatError, _platform
+from journal import JournalBusyError, UnsupportedFormatError
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate
 from journal._storage.lmdb import vacuum, verify
+from journal._support import files
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.old_jobs import FINISHED
 from tests.support.postgres import sql
@@ -45,7 +46,7 @@ def migrate_until_killed(location: str, steps: int) -> None:
         kill_before(import_postgres("schema"), "upgrade_sql")
     else:
         vars(verify)["PAGE_ROWS"] = PAGE_ROWS
-        for owner, name in ((vacuum, "_replay"), (_platform, "flush"), (_platform, "rename"), (os, "unlink")):
+        for owner, name in ((vacuum, "_replay"), (files, "flush"), (files, "rename"), (os, "unlink")):
             kill_before(owner, name)
     migrate(location)
 

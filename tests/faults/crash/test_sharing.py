@@ -10,8 +10,8 @@ import lmdb
 import pytest
 
 from journal import JournalBusyError, JournalClosedError
-from journal._limits import MAP_BYTES_MIN
 from journal._storage.lmdb.environment import READERS_MAX
+from journal._support.sizes import MAP_BYTES_MIN
 from tests.faults.crash.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.recipient import KINDS
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, lmdb_of

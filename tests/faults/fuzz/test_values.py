@@ -17,7 +17,7 @@ import pytest
 from hypothesis import event, example, given, strategies as st
 
 from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError
-from journal._limits import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
+from journal._support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
 
 
 class Suit(enum.StrEnum):

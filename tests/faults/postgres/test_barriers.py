@@ -22,7 +22,7 @@ from journal import (
     SequenceConflictError,
 )
 from journal._codec.keys import encode_key
-from journal._records import CursorRow, StepRecord
+from journal._format.records import CursorRow, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
 from tests.faults.postgres.audit import IS_FULL, Open, Recipient, wait_for_row

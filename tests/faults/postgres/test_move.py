@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._records import PrunedRecord
+from journal._format.records import PrunedRecord
 from journal._runtime.locations import migrate, move
 from journal._storage.lmdb import endpoint
 from journal._store import Pending, Write, identity_key

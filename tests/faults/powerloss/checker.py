@@ -19,8 +19,8 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
-from journal._records import CursorRow, EffectEntry, OperationRecord, StepRecord
-from journal._storage.lmdb import files, format as layout, pages
+from journal._format.records import CursorRow, EffectEntry, OperationRecord, StepRecord
+from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.expiry import repeated_jobs
 from tests.faults.powerloss.recipients import STREAM, Recipients
@@ -91,11 +91,11 @@ class Checker:
         """Yield the violations in the current image."""
         directory = str(self._location)
         try:
-            if not files.has_journal(directory):
+            if not paths.has_journal(directory):
                 if expectations.is_open:
                     yield "the journal is gone"
                 return
-            pages.check_data_file(str(self._location / files.DATA_FILE))
+            pages.check_data_file(str(self._location / paths.DATA_FILE))
             contents = self._contents(read_rows(self._location))
         except (journal.JournalError, lmdb.Error, msgspec.DecodeError) as error:
             yield f"cannot read the journal: {type(error).__name__}: {error}"

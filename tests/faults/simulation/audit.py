@@ -15,7 +15,7 @@ from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.queue.schedules import _ChangedError
 from journal._core.jobs.running.waits import _ValueArrived
 from journal._core.requests import Suspended
-from journal._records import (
+from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
     CLEARED,

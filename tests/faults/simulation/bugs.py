@@ -7,7 +7,6 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal import _job_keys as keys
 from journal._core import recover as recovery
 from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
@@ -21,7 +20,8 @@ from journal._core.jobs.running.branches import Replay
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.services import rescue
 from journal._core.requests import Acquire, Run
-from journal._records import VIA_RECONCILE, VIA_RUN, Via
+from journal._format import job_index as keys
+from journal._format.records import VIA_RECONCILE, VIA_RUN, Via
 from journal._store import Write
 from recovery import Verdict
 from recovery.walker import Walker

@@ -11,7 +11,7 @@ import msgspec
 import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
 from journal._codec.keys import encode_key
-from journal._records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
+from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.recipients import Recipient

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import journal
 from journal._codec.keys import decode_key
-from journal._job_keys import split_count_key
-from journal._records import (
+from journal._format.job_index import split_count_key
+from journal._format.records import (
     INTENT,
     VIA_RECONCILE,
     EffectEntry,

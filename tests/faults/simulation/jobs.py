@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
-from journal._records import FAILED, UNCERTAIN, CallRecord, EventRecord, JobRecord, OperationRecord
+from journal._format.records import FAILED, UNCERTAIN, CallRecord, EventRecord, JobRecord, OperationRecord
 from journal._store import Row
 from tests.faults.simulation.application import EFFECTS, WAITS, AppProcess, Progress, effect_key
 from tests.faults.simulation.audit import SETTLED, current_entry, is_open

@@ -13,7 +13,7 @@ from greenlet import getcurrent
 
 import journal
 from journal._core.effects.ledger import record_of
-from journal._records import EffectEntry, RestoredRow
+from journal._format.records import EffectEntry, RestoredRow
 from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 import journal
-from journal._records import FINISHED, CallRecord, EventRecord, JobRecord, OperationRecord
+from journal._format.records import FINISHED, CallRecord, EventRecord, JobRecord, OperationRecord
 from journal._store import Row
 
 if TYPE_CHECKING:

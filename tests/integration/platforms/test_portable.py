@@ -50,7 +50,7 @@ def test_crash_points_stops_a_scenario_that_hangs(fake_recipient: FakeRecipient)
 
 
 def test_crash_points_is_refused_without_fork(fake_recipient: FakeRecipient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._platform.HAS_FORK", False)
+    monkeypatch.setattr("journal._support.processes.HAS_FORK", False)
 
     with pytest.raises(NotImplementedError, match="run them on Linux or macOS"):
         crash_points(print, fake_recipient)

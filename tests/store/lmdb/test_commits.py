@@ -12,22 +12,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    CommitFailedError,
-    JournalClosedError,
-    JournalFullError,
-    _platform,
-)
-from journal._storage.lmdb import (
-    environment,
-    files,
-    locks,
-    pages,
-    reader,
-    reserve,
-    store as store_module,
-    writer,
-)
+from journal import CommitFailedError, JournalClosedError, JournalFullError
+from journal._storage.lmdb import environment, locking, pages, paths, reader, reserve, store as store_module, writer
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
     CURSORS,
@@ -39,6 +25,7 @@ from journal._store import (
     SpaceClass,
     Write,
 )
+from journal._support import files, locks
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, read_rows, step
@@ -86,7 +73,7 @@ def test_failed_flush_fails_its_batch_and_all_later_commits(
 def test_failed_meta_write_on_a_full_disk_leaves_the_store_usable(
     store: LmdbStore, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_platform, "free_bytes", lambda _: 0)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 0)
     break_meta_writes(path)
     assert commit(store, step("a")) == [JournalFullError]
     assert store.head() == 0
@@ -108,7 +95,7 @@ def test_full_disk_rejects_new_work_but_not_outcomes_in_its_batch(
 ) -> None:
     commit(store, step("old"))
     with monkeypatch.context() as patch:
-        patch.setattr(_platform, "allocate", raising(OSError(errno.ENOSPC, "full")))
+        patch.setattr(files, "allocate", raising(OSError(errno.ENOSPC, "full")))
         fill(store)
         results = commit(store, step("a"), step("outcome", 60_000, SpaceClass.OUTCOME), step("old"), step("b"))
         assert results == [JournalFullError, Receipt, Conflict, JournalFullError]
@@ -161,8 +148,8 @@ def test_reserve_occupies_real_disk_space(
     [
         store_module,
         environment,
-        locks,
-        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, reserve, _platform)),
+        locking,
+        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, reserve, files, locks)),
     ],
 )
 def test_results_are_accurate_after_an_interrupt_at_any_line(
@@ -182,8 +169,8 @@ def test_results_are_accurate_after_an_interrupt_at_any_line(
             assert not interrupt.fired
         assert [type(pending.result) for pending in batch] == [Receipt if store.head() else type(None)] * 2
         assert not store.in_transaction()
-        with (path / files.WRITER_LOCK_FILE).open("r+") as file:
-            _platform.FileLock(file.fileno()).acquire()
+        with (path / paths.WRITER_LOCK_FILE).open("r+") as file:
+            locks.FileLock(file.fileno()).acquire()
         assert BackgroundCall(lambda: commit(store, step("c"))).result() == [Receipt]
         store.close()
         shutil.rmtree(path)
@@ -228,7 +215,7 @@ def test_data_file_overwritten_in_place_closes_the_store(
         commit(store, step("b"))
 
 
-@pytest.mark.parametrize("name", [files.DATA_FILE, files.LMDB_LOCK_FILE, files.WRITER_LOCK_FILE])
+@pytest.mark.parametrize("name", [paths.DATA_FILE, paths.LMDB_LOCK_FILE, paths.WRITER_LOCK_FILE])
 @changes_open_files
 def test_file_deleted_from_a_quiet_directory_closes_the_store(store: LmdbStore, path: Path, name: str) -> None:
     wait_until(lambda: commit(store, step("a")) and store._environment._directory_stamp)

@@ -8,10 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    CorruptRecordError,
-    _platform,
-)
+from journal import CorruptRecordError
 from journal._storage.lmdb import (
     environment,
     pages,
@@ -32,6 +29,7 @@ from journal._store import (
     pack_u64,
     scan_all,
 )
+from journal._support import files
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, flip, read_rows, step, write_rows
 from tests.support.stubs import Boom, Stub, raising, unused
@@ -217,10 +215,10 @@ def test_subprocess_verifies_large_and_corrupt_files(store: LmdbStore, path: Pat
     commit(store, step("large", store_module.INLINE_VERIFY_BYTES_MAX))
     assert list(store.verify()) == []
     with (path / "data.mdb").open("r+b", buffering=0) as file:
-        _platform.write_at(file.fileno(), b"x", 2**20)
+        files.write_at(file.fileno(), b"x", 2**20)
         assert [(finding.table, finding.position) for finding in store.verify()] == [("log", 1)]
         store.close()
-        _platform.write_at(file.fileno(), b"\xff" * 2**20, 8_192)
+        files.write_at(file.fileno(), b"\xff" * 2**20, 8_192)
     assert next(journal.verify(path)).table == "file"
 
 

@@ -17,15 +17,8 @@ from journal import (
     JournalFullError,
     UnsupportedFilesystemError,
     UnsupportedFormatError,
-    _platform,
 )
-from journal._storage.lmdb import (
-    backup,
-    environment,
-    files,
-    store as store_module,
-    vacuum,
-)
+from journal._storage.lmdb import backup, environment, paths, store as store_module, vacuum
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
@@ -33,6 +26,7 @@ from journal._store import (
     Receipt,
     Write,
 )
+from journal._support import files, locks, system
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.lmdb_files import OpenStore, commit, step
 from tests.support.platforms import needs_modes, needs_proc, needs_symlinks
@@ -48,13 +42,13 @@ def names(directory: Path) -> set[str]:
 
 def test_interrupted_creation_in_a_volume_root_is_repeated(path: Path, open_store: OpenStore) -> None:
     (path / "lost+found").mkdir(parents=True)
-    for name in (files.NEW_DATA_FILE, files.RENAME_MARK_FILE):
+    for name in (paths.NEW_DATA_FILE, paths.RENAME_MARK_FILE):
         (path / name).write_text("partial")
     assert open_store().head() == 0
     assert names(path) == JOURNAL_FILES | {"lost+found"}
 
 
-@pytest.mark.parametrize("name", ["lost+found/#12", files.COPY_DIRECTORY, files.DATA_FILE])
+@pytest.mark.parametrize("name", ["lost+found/#12", paths.COPY_DIRECTORY, paths.DATA_FILE])
 def test_directory_that_may_hold_a_journal_is_not_initialized(path: Path, open_store: OpenStore, name: str) -> None:
     (path / name).mkdir(parents=True)
     with pytest.raises(UnsupportedFormatError):
@@ -64,7 +58,7 @@ def test_directory_that_may_hold_a_journal_is_not_initialized(path: Path, open_s
 @pytest.mark.parametrize("offset", [16, 20, 40, 145, 4_096 + 16])
 def test_corrupt_meta_page_is_rejected(golden: Path, open_store: OpenStore, offset: int) -> None:
     with (golden / "data.mdb").open("r+b") as file:
-        _platform.write_at(file.fileno(), b"\x55", offset)
+        files.write_at(file.fileno(), b"\x55", offset)
     with pytest.raises(UnsupportedFormatError):
         open_store()
 
@@ -76,7 +70,7 @@ def test_network_file_system_is_rejected(
 ) -> None:
     remote = golden.parent / "a b"
     mounts = f"2 1 0:9 / {golden.parent}/a\\040b rw - {kind} host rw\n1 0 8:1 / / rw - ext4 disk rw\n"
-    monkeypatch.setattr(_platform, "_read_proc", lambda name: mounts if name == "self/mountinfo" else "")
+    monkeypatch.setattr(system, "read_proc", lambda name: mounts if name == "self/mountinfo" else "")
     with pytest.raises(UnsupportedFilesystemError):
         open_store(remote)
     with pytest.raises(UnsupportedFilesystemError):
@@ -112,9 +106,9 @@ def test_disk_error_during_a_copy_leaves_nothing_behind(
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         if code:
-            patch.setattr(_platform, "flush", raising(OSError(code, "failed")))
+            patch.setattr(files, "flush", raising(OSError(code, "failed")))
         else:
-            patch.setattr(_platform, "free_bytes", lambda _: 0)
+            patch.setattr(files, "free_bytes", lambda _: 0)
         for call in (store.vacuum, store.rebuild, lambda: store.backup(str(path.parent / "copy"))):
             with pytest.raises(error):
                 call()
@@ -123,7 +117,7 @@ def test_disk_error_during_a_copy_leaves_nothing_behind(
 
 
 def test_failed_rename_keeps_the_old_file_open(store: LmdbStore, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_platform, "rename", raising(OSError(errno.EBUSY, "busy")))
+    monkeypatch.setattr(files, "rename", raising(OSError(errno.EBUSY, "busy")))
     with pytest.raises(OSError):
         store.vacuum()
     assert commit(store, step("a")) == [Receipt]
@@ -131,7 +125,7 @@ def test_failed_rename_keeps_the_old_file_open(store: LmdbStore, path: Path, mon
 
 
 def test_no_commit_builds_on_a_rename_that_is_not_durable(store: LmdbStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_platform, "flush", lambda name: name == store.location and raising(OSError(errno.EIO, ""))())
+    monkeypatch.setattr(files, "flush", lambda name: name == store.location and raising(OSError(errno.EIO, ""))())
     with pytest.raises(OSError):
         store.vacuum()
     with pytest.raises(JournalClosedError):
@@ -150,7 +144,7 @@ def test_staging_directory_is_taken_over_only_if_abandoned(store: LmdbStore, tmp
     staging, target = tmp_path / ".copy.journal-copy", str(tmp_path / "copy")
     staging.mkdir()
     (staging / "data.mdb").write_text("partial")
-    lock = _platform.DirectoryLock(str(staging))
+    lock = locks.DirectoryLock(str(staging))
     assert lock.try_acquire()
     with pytest.raises(JournalBusyError):
         store.backup(target)
@@ -166,8 +160,8 @@ def test_staging_directory_is_taken_over_only_if_abandoned(store: LmdbStore, tmp
 def test_restore_rejects_a_source_that_keeps_changing(
     store: LmdbStore, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    read_metas = files.read_metas
-    monkeypatch.setattr(files, "read_metas", lambda file: commit(store, step(str(store.head()))) and read_metas(file))
+    read_metas = paths.read_metas
+    monkeypatch.setattr(paths, "read_metas", lambda file: commit(store, step(str(store.head()))) and read_metas(file))
     with pytest.raises(JournalBusyError):
         journal.restore(path, path.parent / "copy")
 
@@ -207,8 +201,8 @@ def test_interrupted_open_vacuum_or_close_leaves_no_lock(open_store: OpenStore, 
             store.close()
         if store:
             store.close()
-        with (path / files.OWNERS_FILE).open("rb") as file:
-            assert not _platform.is_locked(file.fileno(), 1, 0)
+        with (path / paths.OWNERS_FILE).open("rb") as file:
+            assert not locks.is_locked(file.fileno(), 1, 0)
         with contextlib.closing(open_store()) as store:
             assert commit(store, Write(rows=[(CURSORS + b"a", None)]), timeout=0) == [Receipt]
         assert names(path) == JOURNAL_FILES

@@ -11,7 +11,7 @@ import journal
 from journal import (
     UnsupportedFormatError,
 )
-from journal._records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
+from journal._format.records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_records, log_key, with_checksum
 from journal._store import (
     chain,

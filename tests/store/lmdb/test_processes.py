@@ -14,23 +14,14 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import (
-    JournalBusyError,
-    JournalFullError,
-    _platform,
-)
-from journal._storage.lmdb import (
-    environment,
-    files,
-    locks,
-    owners,
-    vacuum,
-)
+from journal import JournalBusyError, JournalFullError
+from journal._storage.lmdb import environment, locking, owners, paths, vacuum
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
     Receipt,
 )
+from journal._support import files, locks, system
 from tests.support.lmdb_files import OpenStore, commit, in_child, step
 from tests.support.platforms import needs_fork, needs_proc
 from tests.support.stubs import raising, unused
@@ -43,25 +34,25 @@ if sys.platform != "win32":
 @pytest.fixture
 def rival(store: LmdbStore, path: Path) -> Iterator[int]:
     """Provide a descriptor of the writer lock, whose locks conflict with the store's like another process's."""
-    with (path / files.WRITER_LOCK_FILE).open("r+") as file:
+    with (path / paths.WRITER_LOCK_FILE).open("r+") as file:
         yield file.fileno()
 
 
 def test_writer_lock_timeout_names_the_holder(store: LmdbStore, rival: int) -> None:
-    _platform.FileLock(rival).acquire()
+    locks.FileLock(rival).acquire()
     with pytest.raises(JournalBusyError) as caught:
         store.commit(unused(), 0)
-    assert caught.value.pid == (os.getpid() if _platform.HAS_PROC else None)
-    assert not _platform.is_locked(rival, 0)
+    assert caught.value.pid == (os.getpid() if system.HAS_PROC else None)
+    assert not locks.is_locked(rival, 0)
 
 
 def test_writer_does_not_overtake_a_waiter(store: LmdbStore, rival: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locks, "FAIRNESS_SECONDS", 60)
-    monkeypatch.setattr(locks, "PROBE_SECONDS", 0)
-    lock = locks.WriterLock("", rival)
+    monkeypatch.setattr(locking, "FAIRNESS_SECONDS", 60)
+    monkeypatch.setattr(locking, "PROBE_SECONDS", 0)
+    lock = locking.WriterLock("", rival)
     lock.acquire(0)
     waiter = BackgroundCall(lambda: commit(store, step("a")))
-    wait_until(lambda: _platform.is_locked(rival, 0))
+    wait_until(lambda: locks.is_locked(rival, 0))
     lock.release()
     lock.acquire(time.monotonic() + 60)
     assert store.head() == 1
@@ -71,8 +62,8 @@ def test_writer_does_not_overtake_a_waiter(store: LmdbStore, rival: int, monkeyp
 def test_suspended_waiter_delays_other_writers_only_once(
     store: LmdbStore, rival: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(locks, "BYPASS_SECONDS", 600)
-    _platform.lock_byte(rival, 0, _platform.EXCLUSIVE)
+    monkeypatch.setattr(locking, "BYPASS_SECONDS", 600)
+    locks.lock_byte(rival, 0, locks.EXCLUSIVE)
     commit(store, step("a"))
     monkeypatch.setattr(time, "sleep", unused())
     assert commit(store, step("b")) == [Receipt]
@@ -166,7 +157,7 @@ def test_hard_linked_data_file_is_rejected_while_in_use(store: LmdbStore, path: 
 def test_reader_that_cannot_create_the_lock_file_is_rejected(
     golden: Path, open_store: OpenStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_platform, "create_zeroed_file", raising(OSError(errno.EACCES, "denied")))
+    monkeypatch.setattr(files, "create_zeroed_file", raising(OSError(errno.EACCES, "denied")))
     with pytest.raises(PermissionError):
         open_store(readonly=True)
 
@@ -186,7 +177,7 @@ def test_lingering_owner_is_alive_but_does_not_block_vacuum(
 
 
 def test_close_releases_a_handle_lock_that_a_child_still_shares(store: LmdbStore, open_store: OpenStore) -> None:
-    with os.fdopen(os.dup(store._environment.descriptors[files.OWNERS_FILE])):
+    with os.fdopen(os.dup(store._environment.descriptors[paths.OWNERS_FILE])):
         store.close()
         open_store().vacuum()
 
@@ -217,8 +208,8 @@ def test_owner_is_dead_only_if_proc_proves_it(
 ) -> None:
     with (tmp_path / "a").open("w") as own, (tmp_path / "a").open() as other, pytest.MonkeyPatch.context() as patch:
         owner, process = owners.claim(own.fileno())
-        line, read = state and f"1 (odd ) name) {state} {'0 ' * 18}{process.started} 0", _platform._read_proc
-        patch.setattr(_platform, "_read_proc", lambda name: line if name.endswith("/stat") else read(name))
+        line, read = state and f"1 (odd ) name) {state} {'0 ' * 18}{process.started} 0", system.read_proc
+        patch.setattr(system, "read_proc", lambda name: line if name.endswith("/stat") else read(name))
         patch.setattr(os, "listdir", lambda _: ["1"] * threads)
         patch.setattr(os, "readlink", lambda _: str(os.getpid() if is_own_namespace else 0))
         assert owners.is_alive(other.fileno(), owner, process) == is_alive

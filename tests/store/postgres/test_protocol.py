@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed, _platform
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
-from journal._records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
+from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import (
     CURSORS,
@@ -31,6 +31,7 @@ from journal._store import (
     digest,
     scan_all,
 )
+from journal._support import processes
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.mailer import Mailer
 from tests.support.postgres import sql
@@ -386,7 +387,7 @@ def test_no_owner_is_silent_for_a_full_period_after_an_outage(
         now += seconds * 10**9
         return [store.owner_status(owner).is_silent for owner in (other.owner, 7)]
 
-    monkeypatch.setattr(_platform, "uptime_ns", lambda: now)
+    monkeypatch.setattr(processes, "uptime_ns", lambda: now)
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", 3_600)  # The test sends the heartbeats.
     store, other = open_journal()._store, open_journal()._store
     sql(postgres_url, "UPDATE header SET silent_after = '1 microsecond'")

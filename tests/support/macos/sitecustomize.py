@@ -1,15 +1,15 @@
 """Makes `journal` take its macOS code path on Linux, in every interpreter that has this directory on PYTHONPATH.
 
-Linux-only calls are removed. `journal._platform` gets no /proc, and an `fcntl` with the constants and structures of
+Linux-only calls are removed. `journal._support` gets no /proc, and an `fcntl` with the constants and structures of
 macOS's <sys/fcntl.h>. Other modules still see `sys.platform == "linux"`.
 """
 
 import fcntl
-import importlib.util
 import os
 import stat
 import struct
 import sys
+from importlib.machinery import PathFinder, SourceFileLoader
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -66,9 +66,24 @@ for name in ("O_TMPFILE", "fdatasync", "memfd_create", "pidfd_open", "posix_fall
     vars(os).pop(name, None)
 os.environ["JOURNAL_TEST_PLATFORM"] = "darwin"
 
-spec = importlib.util.spec_from_file_location("journal._platform", Path(__file__).parents[3] / "journal/_platform.py")
-assert spec is not None
-assert spec.loader is not None
-module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-vars(module)["__builtins__"] = vars(sys.modules["builtins"]) | {"__import__": macos_import, "open": macos_open}
-spec.loader.exec_module(module)
+
+class SupportFinder:
+    """Gives the modules of `journal._support` the replacements above."""
+
+    def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
+        if name.rpartition(".")[0] != "journal._support":
+            return None
+        spec = PathFinder.find_spec(name, path)
+        assert spec is not None
+        assert spec.origin is not None
+        spec.loader = SupportLoader(name, spec.origin)
+        return spec
+
+
+class SupportLoader(SourceFileLoader):
+    def exec_module(self, module: Any) -> None:
+        vars(module)["__builtins__"] = vars(sys.modules["builtins"]) | {"__import__": macos_import, "open": macos_open}
+        super().exec_module(module)
+
+
+sys.meta_path.insert(0, SupportFinder())

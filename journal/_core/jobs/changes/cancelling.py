@@ -9,14 +9,15 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._core.jobs.changes.endings import finish
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.states import TRANSITIONS, appended, change, combine, supersede
 from journal._core.requests import Context, Read, Steps
-from journal._job_keys import JOBS, key_of
-from journal._records import UNFINISHED, JobRecord
+from journal._format import job_index as keys, records
+from journal._format.job_index import JOBS, key_of
+from journal._format.records import UNFINISHED, JobRecord
 from journal._store import WATCHED, Decision, Reader, Row, SpaceClass, Write
 
 

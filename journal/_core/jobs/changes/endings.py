@@ -6,13 +6,14 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs.limits.limits import Counts, has_just_joined
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.states import JobEvent, change, combine, fresh_budgets, supersede
-from journal._job_keys import JOBS, Topic, key_of
-from journal._records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
+from journal._format import job_index as keys, records
+from journal._format.job_index import JOBS, Topic, key_of
+from journal._format.records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
 from journal._store import WATCHED, Decision, Reader, Row, Write
 from recovery.retry import Retry
 

@@ -13,15 +13,16 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from journal import _records as records, _store as store
+from journal import _store as store
 from journal._core.effects import ledger
 from journal._core.effects.reading import read_late_events
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import combine, supersede
 from journal._core.requests import Context, Read, Steps
-from journal._job_keys import Topic
-from journal._records import EffectEntry, Via
+from journal._format import records
+from journal._format.job_index import Topic
+from journal._format.records import EffectEntry, Via
 from journal._store import LATE_SUCCESSES, Decision, Reader, Row, SpaceClass, Write
 
 REASON: Final = "its owner reported the success late"

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from journal import _job_keys as keys
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import change, combine, notify, supersede
 from journal._core.jobs.model.topics import event_topic, read_sources
 from journal._core.requests import Context, Read, Steps
-from journal._limits import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
-from journal._records import FINISHED, EventRecord, JobRecord, OutboxRow
+from journal._format import job_index as keys
+from journal._format.records import FINISHED, EventRecord, JobRecord, OutboxRow
 from journal._store import Decision, Reader, Row, Write
+from journal._support.sizes import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 
 
 def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> EventRecord:

@@ -11,8 +11,8 @@ from journal._codec.keys import decode_key
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import TRANSITIONS, change, combine, fresh_budgets, supersede
 from journal._core.requests import Context, Steps
-from journal._job_keys import Topic, key_of
-from journal._records import CallRecord, EffectEntry, JobRecord
+from journal._format.job_index import Topic, key_of
+from journal._format.records import CallRecord, EffectEntry, JobRecord
 from journal._store import Decision, Reader, Row, Write
 from journal.errors import EffectConflictError
 

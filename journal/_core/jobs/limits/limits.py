@@ -17,7 +17,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal import _job_keys as keys
 from journal._core.jobs.model.declarations import (
     AppContext,
     Bounds,
@@ -26,8 +25,9 @@ from journal._core.jobs.model.declarations import (
 from journal._core.jobs.model.reading import first_rows, get_all
 from journal._core.jobs.model.states import change, combine, supersede
 from journal._core.requests import Context
-from journal._job_keys import LIMITS, Topic
-from journal._records import JobRecord, LimitRecord
+from journal._format import job_index as keys
+from journal._format.job_index import LIMITS, Topic
+from journal._format.records import JobRecord, LimitRecord
 from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, checked, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.limits.limits import Counts
 from journal._core.jobs.model.reading import find_handler
 from journal._core.jobs.model.states import combine
 from journal._core.requests import Context, Steps
-from journal._records import EffectRow, PauseRecord
+from journal._format import job_index as keys
+from journal._format.records import EffectRow, PauseRecord
 from journal._store import Decision, Reader, Row, SpaceClass, Write
 
 

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from journal import _job_keys as keys
 from journal._core.jobs.limits.limits import Counts, counts_for, has_just_joined
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Policy
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
 from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._job_keys import LIMITS
+from journal._format import job_index as keys
+from journal._format.job_index import LIMITS
 from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
 from journal.errors import JournalError, RetryAfter
 

@@ -12,7 +12,7 @@ import msgspec
 
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context
-from journal._records import JobRecord
+from journal._format.records import JobRecord
 from journal._store import Row
 from recovery.retry import Retry
 

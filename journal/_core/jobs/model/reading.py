@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import row_keys
@@ -21,10 +21,12 @@ from journal._core.log import tombstones
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of
 from journal._core.requests import Context, Read
-from journal._job_keys import JOBS, job_key, key_of
-from journal._records import CallRecord, HandlerRow, JobRecord, JobStatus
+from journal._format import job_index as keys, records
+from journal._format.job_index import JOBS, job_key, key_of
+from journal._format.records import CallRecord, HandlerRow, JobRecord, JobStatus
 from journal._store import PAGE_RECORDS, Reader, Row, Store, decode_row
-from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError, mark_misuse
+from journal._support.marks import mark_misuse
+from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
 from journal.values import JobInfo
 
 CURSOR_PREFIX: Final = "handler:"

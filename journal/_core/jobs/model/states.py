@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from journal._records import UNFINISHED, JobRecord, JobStatus
+from journal._format.records import UNFINISHED, JobRecord, JobStatus
 from journal._store import (
     Basis,
     Conflict,

@@ -6,11 +6,12 @@ from collections.abc import Container, Iterable
 from operator import attrgetter
 from typing import Any
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.model.reading import get_all, read_waiters
 from journal._core.jobs.model.states import notify
-from journal._job_keys import JOBS, Topic
-from journal._records import FINISHED, CallRecord, EventRecord, JobRecord
+from journal._format import job_index as keys
+from journal._format.job_index import JOBS, Topic
+from journal._format.records import FINISHED, CallRecord, EventRecord, JobRecord
 from journal._store import WATCHED, Reader, Row, Write
 
 

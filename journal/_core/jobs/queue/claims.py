@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.limits import limits
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
@@ -23,10 +23,12 @@ from journal._core.jobs.model.states import appended, change, combine
 from journal._core.jobs.queue import intake
 from journal._core.jobs.queue.lanes import PAGE_JOBS, Backlog, Lane, Share
 from journal._core.requests import Read, Steps, Together
-from journal._job_keys import LaneKind, Topic
-from journal._records import JobRecord, LimitRecord, WorkerRow
+from journal._format import job_index as keys
+from journal._format.job_index import LaneKind, Topic
+from journal._format.records import JobRecord, LimitRecord, WorkerRow
 from journal._store import PAGE_RECORDS, TIME_MAX, Basis, Conflict, Decision, Reader, Receipt, Row, Write
-from journal.errors import CorruptRecordError, error_text
+from journal._support.redaction import error_text
+from journal.errors import CorruptRecordError
 
 Result = Receipt | Conflict | BaseException
 

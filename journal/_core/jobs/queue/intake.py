@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from journal import _job_keys as keys, _records as records, _store as store
+from journal import _store as store
 from journal._codec.keys import check_name
 from journal._core.jobs.limits.limits import counts_for
 from journal._core.jobs.limits.pauses import replace_pause
@@ -19,10 +19,11 @@ from journal._core.jobs.model.states import appended, change, combine
 from journal._core.jobs.queue import schedules
 from journal._core.log.streams import read_stream
 from journal._core.requests import Context, Read, Steps
-from journal._limits import KEY_BYTES_MAX, LABELS_MAX
-from journal._records import CursorRow, HandlerRow, JobRecord, Labels
+from journal._format import job_index as keys, records
+from journal._format.records import CursorRow, HandlerRow, JobRecord, Labels
 from journal._store import PAGE_RECORDS, Basis, Decision, Reader, Row, Write
-from journal.errors import error_text
+from journal._support.redaction import error_text
+from journal._support.sizes import KEY_BYTES_MAX, LABELS_MAX
 
 Effects = Mapping[str, records.EffectRow]
 

@@ -14,12 +14,12 @@ from zlib import crc32
 
 import msgspec
 
-from journal import _job_keys as keys
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.requests import Read, Steps
-from journal._job_keys import JOBS, LaneKind
-from journal._records import FINISHED, JobRecord
+from journal._format import job_index as keys
+from journal._format.job_index import JOBS, LaneKind
+from journal._format.records import FINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Basis, Reader, Row, pack_u64
 
 PAGE_JOBS: Final = 64

@@ -14,7 +14,6 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim
 from msgspec.structs import replace
 
-from journal import _job_keys as keys
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec, ScheduleSpec
 from journal._core.jobs.model.states import appended, combine, supersede
@@ -23,7 +22,8 @@ from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch, sequence_of
 from journal._core.requests import Context, Log, Read, Steps
-from journal._records import OperationRecord, ScheduleRecord, SubmissionRecord
+from journal._format import job_index as keys
+from journal._format.records import OperationRecord, ScheduleRecord, SubmissionRecord
 from journal._store import (
     PAGE_RECORDS,
     STREAMS,

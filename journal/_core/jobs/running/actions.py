@@ -14,9 +14,10 @@ from journal._core.jobs.running.branches import Missing, Turn, call_id, first_po
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
-from journal._records import CallKind, CallRecord, EventRecord
+from journal._format.records import CallKind, CallRecord, EventRecord
 from journal._store import Decision, Reader, Write, digest
-from journal.errors import JobNotFoundError, mark_misuse
+from journal._support.marks import mark_misuse
+from journal.errors import JobNotFoundError
 
 Decide = Callable[[Reader], tuple[Write, bool]]
 """Returns the write for an action, and the answer. If that is false, the write is empty."""

@@ -11,7 +11,7 @@ from journal._core.jobs.model.declarations import POLL_SECONDS, Policy
 from journal._core.jobs.running.branches import Missing, Turn, Wait
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Block, Read, Steps, Suspended
-from journal._job_keys import JOBS, Topic
+from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
 
 

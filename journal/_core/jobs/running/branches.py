@@ -21,7 +21,7 @@ import msgspec
 
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.requests import Block, LetTasksRun, Sleeper, Steps
-from journal._records import CallKind, CallRecord, WaitReason
+from journal._format.records import CallKind, CallRecord, WaitReason
 from journal._store import Row
 
 CallId = tuple[CallKind, bytes]

@@ -19,8 +19,9 @@ from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.jobs.running.retries import AppCall, Budget
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
-from journal._records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
+from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
+from journal._support import marks
 
 _LOOKUP_OVERDUE_SECONDS: Final = 30
 """A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
@@ -213,7 +214,7 @@ class JobCall(AppCall):
             return state
         if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
             raise execution.park("uncertain", error)
-        if errors.is_misuse(cause):
+        if marks.is_misuse(cause):
             raise execution.park("failed", cause)
         if self._budget.allows_run():
             runs = self._budget.runs()

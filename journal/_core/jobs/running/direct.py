@@ -21,9 +21,10 @@ from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, Failure, is_permanent
 from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._job_keys import callee_key
-from journal._records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
+from journal._format.job_index import callee_key
+from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
+from journal._support import redaction
 
 T = TypeVar("T")
 
@@ -166,7 +167,7 @@ class DirectStep:
                 error: Any = wrapper.error
                 yield from _store_failure(self._recorder, self._record, self._permit, Failure(error))
                 if is_permanent(self._policy, error):
-                    text = errors.error_text(error, self._call.ctx.redact)
+                    text = redaction.error_text(error, self._call.ctx.redact)
                     raise errors.EffectFailedError(self._call.key, text, is_final=True) from error
                 raise
         self._call.check_request(result)

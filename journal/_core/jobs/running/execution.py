@@ -24,9 +24,10 @@ from journal._core.jobs.running.history import History
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._job_keys import JOBS, key_of
-from journal._records import CallKind, CallRecord, Divergence, JobRecord, ParkReason, WaitReason, WorkerRow
+from journal._format.job_index import JOBS, key_of
+from journal._format.records import CallKind, CallRecord, Divergence, JobRecord, ParkReason, WaitReason, WorkerRow
 from journal._store import Receipt, Row, Write, index_keys
+from journal._support import marks, redaction
 from recovery.retry import Retry
 
 T = TypeVar("T")
@@ -171,7 +172,7 @@ class Execution(Recorder):
         except Suspended as suspended:
             return suspended
         except _MISTAKES as error:
-            errors.mark_misuse(error)
+            marks.mark_misuse(error)
             raise
         finally:
             self.running.discard(steps)
@@ -422,7 +423,7 @@ class Execution(Recorder):
             if reason := _PARKING_ERRORS.get(type(leaf)):
                 key = getattr(leaf, "key", None)
                 return self.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
-            if errors.is_misuse(leaf):
+            if marks.is_misuse(leaf):
                 return self.park("failed", leaf, traceback=traceback)
             if isinstance(leaf, STORAGE_ERRORS):
                 return self.postpone(leaf)
@@ -433,10 +434,10 @@ class Execution(Recorder):
 
     def interrupt(self, error: BaseException) -> None:
         """Treat an exception such as `SystemExit` like the death of the process."""
-        self.suspend(endings.death(self.job, self.handler.retry, errors.error_text(error, self.ctx.redact)))
+        self.suspend(endings.death(self.job, self.handler.retry, redaction.error_text(error, self.ctx.redact)))
 
     def _text(self, error: BaseException | None) -> str | None:
-        return None if error is None else errors.error_text(error, self.ctx.redact)
+        return None if error is None else redaction.error_text(error, self.ctx.redact)
 
     # The end
 

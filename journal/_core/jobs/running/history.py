@@ -8,8 +8,8 @@ from journal._core.effects import ledger
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import declaration
 from journal._core.jobs.running.branches import CallId, Replay, call_id, first_position
-from journal._job_keys import key_of
-from journal._records import CallRecord, JobRecord, OperationRecord
+from journal._format.job_index import key_of
+from journal._format.records import CallRecord, JobRecord, OperationRecord
 from journal._store import STEPS, Reader, Row, shorten
 
 

@@ -13,9 +13,9 @@ from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import combine, supersede
 from journal._core.jobs.running.branches import CallId, call_id, first_position
 from journal._core.requests import Context, Log, Steps
-from journal._records import CallRecord, JobRecord
+from journal._format.records import CallRecord, JobRecord
 from journal._store import Conflict, Decision, Reader, Receipt, Row, Write, index_keys
-from journal.errors import error_text, traceback_text
+from journal._support.redaction import error_text, traceback_text
 
 
 class Update(msgspec.Struct, frozen=True, eq=False):

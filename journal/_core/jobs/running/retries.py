@@ -8,23 +8,17 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model.declarations import AppContext, Policy
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Read, Reconcile, Steps, Suspended
-from journal._records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
+from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
 from journal._store import Row, Write, read_restored
-from journal.errors import (
-    EffectUncertainError,
-    EffectUnresolvedError,
-    RetryAfter,
-    is_after_action,
-    is_negative_answer,
-    is_nested,
-    is_not_performed,
-)
+from journal._support.marks import is_after_action, is_nested
+from journal.errors import EffectUncertainError, EffectUnresolvedError, RetryAfter
 from recovery.retry import Retry
 
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000

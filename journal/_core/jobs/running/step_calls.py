@@ -13,8 +13,9 @@ from journal._core.jobs.running.branches import Turn, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.retries import Budget, is_permanent
 from journal._core.requests import CallbackError, Steps
-from journal._records import StepRecord
+from journal._format.records import StepRecord
 from journal._store import Conflict, Receipt, Row, Write
+from journal._support import marks
 
 
 class JobStep:
@@ -93,14 +94,14 @@ class JobStep:
         else:
             fields = self._budget.after_failure(runs=1)
         is_exhausted = not retry.allows(fields["runs"])
-        raises = is_exhausted and self._policy.on_exhausted == "raise" and not errors.is_misuse(error)
+        raises = is_exhausted and self._policy.on_exhausted == "raise" and not marks.is_misuse(error)
         fields["has_given_up"] = raises or is_permanent(self._policy, error)
         fields |= yield from execution.report(self._record, error)
         yield from execution.record(self._record, **fields)
 
         if fields["has_given_up"]:
             raise self._failure()
-        if errors.is_misuse(error):
+        if marks.is_misuse(error):
             raise execution.park("failed", error)
         if is_exhausted:
             raise execution.park("retries-exhausted", error)

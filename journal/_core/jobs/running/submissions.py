@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._codec.keys import decode_key, encode_key
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
@@ -24,7 +24,8 @@ from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import to_deadline
-from journal._records import CallRecord, LabelRecord, Labels, OperationRecord, OutboxRow, SubmissionRecord
+from journal._format import job_index as keys
+from journal._format.records import CallRecord, LabelRecord, Labels, OperationRecord, OutboxRow, SubmissionRecord
 from journal._store import Conflict, Decision, Reader, Receipt, Write
 
 Item = tuple[str, Any]

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal import _job_keys as keys
 from journal._codec.keys import check_name, encode_key
 from journal._codec.payloads import TypeCodec, TypeMismatchError
 from journal._core.jobs.model import reading, topics
@@ -22,10 +21,12 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
-from journal._limits import KEY_BYTES_MAX
-from journal._records import FINISHED, UNFINISHED, CallRecord, EventRecord, JobRecord, WaitReason
+from journal._format import job_index as keys
+from journal._format.records import FINISHED, UNFINISHED, CallRecord, EventRecord, JobRecord, WaitReason
 from journal._store import Reader, Receipt, Row, Write
-from journal.errors import WaitTimeoutError, error_text
+from journal._support.redaction import error_text
+from journal._support.sizes import KEY_BYTES_MAX
+from journal.errors import WaitTimeoutError
 
 FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
 """Reads jobs, and raises `JobNotFoundError` if one does not exist."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container
 from functools import partial
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.limits.limits import Counts, check_counts
 from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
@@ -13,7 +13,8 @@ from journal._core.jobs.model.declarations import AppContext, declares_effect, l
 from journal._core.jobs.model.reading import first_rows
 from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
 from journal._core.requests import Context, Read, Steps
-from journal._job_keys import Topic
+from journal._format import job_index as keys
+from journal._format.job_index import Topic
 from journal._store import PAGE_RECORDS, Decision, Reader, Write, prefix_end
 
 

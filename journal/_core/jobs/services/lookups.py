@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Container
 from functools import partial
 
-from journal import _job_keys as keys
 from journal._core.effects.ledger import read_effect
 from journal._core.effects.protocol import running_owner
 from journal._core.jobs.model.reading import first_rows
 from journal._core.requests import Context, Read, Steps
-from journal._records import CallRecord
+from journal._format import job_index as keys
+from journal._format.records import CallRecord
 from journal._store import Row, prefix_end
 
 

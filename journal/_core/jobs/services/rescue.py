@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.changes import endings
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.jobs.model.states import Changed, appended
 from journal._core.requests import Context, Read, Steps
-from journal._records import JobRecord
+from journal._format import job_index as keys
+from journal._format.records import JobRecord
 from journal._store import prefix_end
 from recovery.retry import Retry
 

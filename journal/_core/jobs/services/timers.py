@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from itertools import islice
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.jobs.changes import endings
 from journal._core.jobs.limits.limits import check_counts
 from journal._core.jobs.model import topics
@@ -13,8 +13,9 @@ from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
 from journal._core.jobs.running.history import History
 from journal._core.requests import Read, Steps
-from journal._job_keys import TIMERS
-from journal._records import FINISHED, JobRecord, LimitRecord
+from journal._format import job_index as keys
+from journal._format.job_index import TIMERS
+from journal._format.records import FINISHED, JobRecord, LimitRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64, prefix_end
 
 

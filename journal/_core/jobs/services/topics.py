@@ -7,7 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from journal import _job_keys as keys, _store as store
+from journal import _store as store
 from journal._core.effects.ledger import may_still_happen, read_effect
 from journal._core.effects.protocol import running_owner
 from journal._core.jobs.changes import cancelling
@@ -17,8 +17,9 @@ from journal._core.jobs.model.reading import first_rows
 from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
 from journal._core.jobs.queue import intake
 from journal._core.requests import Read, Steps
-from journal._job_keys import WAITERS, Topic
-from journal._records import JobRecord
+from journal._format import job_index as keys
+from journal._format.job_index import WAITERS, Topic
+from journal._format.records import JobRecord
 from journal._store import PAGE_RECORDS, Row, pack_u64, prefix_end
 
 _DECODED_JOBS_MAX: Final = 64

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from journal._codec.keys import key_text
-from journal._masking import escape
+from journal._support.redaction import escape
 from journal.errors import Key
 
 _QUOTED_PREFIXES: Final = ("[", '"', "(", "-")

@@ -3,18 +3,22 @@
 import contextlib
 import json
 import logging
+import os
 import re
+import traceback
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from datetime import date
 from itertools import islice
 from numbers import Number
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from types import ModuleType
 from typing import Any, Final
 from urllib.parse import quote, quote_plus
 from uuid import UUID
+
+from journal._support.sizes import TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
 
 _SECRET_CHARS_MIN: Final = 8
 """A shorter string would also match ordinary words and numbers."""
@@ -192,3 +196,71 @@ def escape(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
+
+
+_LIBRARY_DIRECTORY: Final = f"{Path(__file__).parents[1]}{os.sep}"
+_CHAINED_ERRORS_MAX: Final = 20
+
+
+def error_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
+    """Format an exception as `Type: text`, with secrets removed, so that it can be stored or logged.
+
+    Excluded arguments, URLs and common forms of credentials are masked first. Then `redact`, the application's own
+    function, can remove more. If that raises or does not return a string, only the type is returned. The result has at
+    most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8.
+    """
+    name = type(error).__name__
+    text = mask_credentials(safe_str(error)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
+    if any(type(one).__module__.startswith("journal.") for one in (error, error.__cause__)):
+        # The path of a rejected value is for the caller only, because its map keys may be content.
+        text = re.sub(r"\$(?:\.[\w-]+|\[[\d.]+\])+", lambda path: re.sub(r"\.[\w-]+", "[...]", path[0]), text)
+    if redact is not None:
+        try:
+            text = str.__str__(redact(text))
+        except Exception:  # noqa: BLE001 - a faulty callback must not prevent an outcome from being recorded
+            text = ""
+    # Truncate last, because the patterns might not match a truncated credential.
+    return (f"{name}: {text}" if text else name).encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
+
+
+def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
+    """Format an exception's traceback as Python does, but with secrets removed, so that it can be stored or logged.
+
+    Each message is cleaned by `error_text`, and escaped so that it cannot start a line. Source lines, local values and
+    the frames of this library are left out. If the text is longer than `TRACEBACK_CHARS_MAX` characters, its middle is
+    cut.
+    """
+    text = "\n".join(map(escape, _format_chain(error, redact, set())))
+    if len(text) <= TRACEBACK_CHARS_MAX:
+        return text
+    cut = "\n  [...] "
+    half = (TRACEBACK_CHARS_MAX - len(cut)) // 2
+    return text[:half] + cut + text[-half:]
+
+
+def _format_chain(error: BaseException, redact: Callable[[str], str] | None, seen: set[int]) -> list[str]:
+    if id(error) in seen or len(seen) >= _CHAINED_ERRORS_MAX:
+        return []
+    seen.add(id(error))
+    lines = []
+    context = None if error.__suppress_context__ else error.__context__
+    if error.__cause__ is not None and (earlier := _format_chain(error.__cause__, redact, seen)):
+        lines += [*earlier, "", "The above exception was the direct cause of the following exception:", ""]
+    elif isinstance(context, Exception) and (earlier := _format_chain(context, redact, seen)):
+        lines += [*earlier, "", "During handling of the above exception, another exception occurred:", ""]
+    lines.append("Traceback (most recent call last):")
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if not frame.f_code.co_filename.startswith(_LIBRARY_DIRECTORY):
+            lines.append(f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}')
+    lines.append(error_text(error, redact))
+    for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+        lines += [f"  | {line}" for line in _format_chain(member, redact, seen)]
+    return lines
+
+
+def safe_str(value: object) -> str:
+    """Return `str(value)`, or a placeholder if that raises."""
+    try:
+        return str.__str__(str(value))
+    except Exception:  # noqa: BLE001 - an application's __str__ may raise anything
+        return "<str() failed>"

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from enum import Enum, IntEnum
 from typing import Final, assert_never
 
-from journal import _records as records
-from journal._packing import DIGEST_BYTES, TIME_MAX, digest, encode, pack_u64
-from journal._records import FINISHED, CallRecord, JobRecord, LimitRecord
+from journal._format import records
+from journal._format.packing import DIGEST_BYTES, TIME_MAX, digest, encode, pack_u64
+from journal._format.records import FINISHED, CallRecord, JobRecord, LimitRecord
 
 WAITERS: Final = b"\x22"  # topic + rank + job -> JobRecord
 READY: Final = b"\x23"  # lane + priority + due time + operation -> JobRecord that a worker may claim

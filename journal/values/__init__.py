@@ -1,4 +1,7 @@
-"""The immutable objects that the library's methods return. Times are in nanoseconds since the Unix epoch."""
+"""The immutable objects that the library's methods return. Times are in nanoseconds since the Unix epoch.
+
+This module has those of `Journal` and `App`. `journal.values.admin` has those of `Admin`.
+"""
 
 from __future__ import annotations
 

@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from journal import _platform
-from journal._platform import EXCLUSIVE, SHARED, UNLOCKED, is_locked, lock_byte
-from journal._storage.lmdb.files import LMDB_LOCK_FILE, identity_of
+from journal._storage.lmdb.paths import LMDB_LOCK_FILE, identity_of
+from journal._support import files, locks, system
+from journal._support.locks import EXCLUSIVE, SHARED, UNLOCKED, is_locked, lock_byte
 from journal.errors import JournalBusyError
 
 T = TypeVar("T")
@@ -43,7 +43,7 @@ class WriterLock:
     def __init__(self, directory: str, descriptor: int) -> None:
         self._directory = directory
         self._descriptor = descriptor
-        self._lock = _platform.FileLock(descriptor)
+        self._lock = locks.FileLock(descriptor)
         self._bypass_until = self._probe_at = 0.0
         self.release = self._lock.release
 
@@ -67,7 +67,7 @@ class WriterLock:
         elif not poll(self._lock.try_acquire, deadline):
             if pid := self._lock.holder():
                 raise JournalBusyError(self._directory, pid)
-            holder = "in another PID namespace" if _platform.HAS_PROC else "by another process"
+            holder = "in another PID namespace" if system.HAS_PROC else "by another process"
             raise JournalBusyError(self._directory, None, f"the writer lock is held {holder}")
         lock_byte(self._descriptor, 0, UNLOCKED)
 
@@ -111,7 +111,7 @@ def claim_handle_lock(directory: str, owners_descriptor: int) -> None:
     """Keep other processes from opening the journal. Raise `JournalBusyError` if one already has it open."""
     is_claimed = lock_byte(owners_descriptor, 0, EXCLUSIVE)
     # LMDB's own lock also reveals readers that could not open the owners file.
-    pid = _platform.first_byte_holder(os.path.join(directory, LMDB_LOCK_FILE), SHARED)
+    pid = locks.first_byte_holder(os.path.join(directory, LMDB_LOCK_FILE), SHARED)
     if pid is not None or not is_claimed:
         reason = "it is held open" if pid else "it is held open by another process"
         raise JournalBusyError(directory, pid, reason, "close it there, then retry")
@@ -142,13 +142,13 @@ def free_reader_slot(path: str) -> bool:
     """
     with open(path, "r+b", buffering=0) as file:
         descriptor, size = file.fileno(), READER_SLOT.size
-        if not (_platform.LMDB_LOCKS_READER_PIDS and _platform.FileLock(descriptor).try_acquire()):
+        if not (system.LMDB_LOCKS_READER_PIDS and locks.FileLock(descriptor).try_acquire()):
             return False
         for offset in range(os.path.getsize(path) - size, 2 * size, -size):
-            (pid,) = READER_SLOT.unpack(_platform.read_at(descriptor, size, offset))
+            (pid,) = READER_SLOT.unpack(files.read_at(descriptor, size, offset))
             if pid == 0:
                 return True
             if not is_locked(descriptor, pid):  # a live reader locks the byte at its PID
-                _platform.write_at(descriptor, bytes(4), offset + 8)
+                files.write_at(descriptor, bytes(4), offset + 8)
                 return True
     return False

@@ -7,10 +7,10 @@ import sys
 import threading
 from typing import Any, Final
 
-from journal import _platform
+from journal._support import processes
 
 _lock: Final = threading.RLock()
-_platform.on_fork(before=_lock.acquire, in_parent=_lock.release, in_child=_lock.release)
+processes.on_fork(before=_lock.acquire, in_parent=_lock.release, in_child=_lock.release)
 
 
 def import_late(name: str) -> Any:

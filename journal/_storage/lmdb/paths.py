@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import lmdb
 
-from journal import _platform
-from journal._records import FORMAT_VERSION
+from journal._format.records import FORMAT_VERSION
+from journal._support import files, system
 from journal.errors import JournalFullError, UnsupportedFilesystemError, UnsupportedFormatError
 
 DATA_FILE: Final = "data.mdb"
@@ -55,7 +55,7 @@ def read_metas(path: str) -> list[Meta]:
     """Return both meta pages of a data file. Raise `UnsupportedFormatError` if either is invalid."""
     directory = os.path.dirname(path)
     metas: list[Meta] = []
-    with open(path, "rb", buffering=0, opener=_platform.open_file) as file:
+    with open(path, "rb", buffering=0, opener=files.open_file) as file:
         for _ in range(2):
             data = file.read(_META.size)
             if len(data) < _META.size:
@@ -138,7 +138,7 @@ def list_directory(directory: str) -> set[str]:
 
 def check_filesystem(directory: str) -> None:
     """Raise `UnsupportedFilesystemError` for a network file system."""
-    mount = _platform.mount_of(directory)
+    mount = files.mount_of(directory)
     if mount.is_network:
         raise UnsupportedFilesystemError(directory, mount.kind)
 
@@ -146,19 +146,19 @@ def check_filesystem(directory: str) -> None:
 def open_lock_file(directory: str, name: str) -> int:
     """Open a lock file, creating it if necessary."""
     path = os.path.join(directory, name)
-    _platform.create_zeroed_file(path, 0, like=os.path.join(directory, DATA_FILE))
-    return _platform.open_file(path, os.O_RDWR | os.O_CREAT)
+    files.create_zeroed_file(path, 0, like=os.path.join(directory, DATA_FILE))
+    return files.open_file(path, os.O_RDWR | os.O_CREAT)
 
 
 def create_file(path: str) -> None:
     """Create an empty file that only this user can access."""
-    os.close(_platform.open_file(path, os.O_RDWR | os.O_CREAT | os.O_EXCL))
+    os.close(files.open_file(path, os.O_RDWR | os.O_CREAT | os.O_EXCL))
 
 
 def install_new_file(directory: str) -> None:
     """Rename the new data file into place, durably."""
     create_file(os.path.join(directory, RENAME_MARK_FILE))
-    _platform.rename(os.path.join(directory, NEW_DATA_FILE), os.path.join(directory, DATA_FILE))
+    files.rename(os.path.join(directory, NEW_DATA_FILE), os.path.join(directory, DATA_FILE))
     clean_up(directory)
 
 
@@ -166,29 +166,29 @@ def clean_up(directory: str) -> None:
     """Remove the temporary files of a creation or replacement, after making its rename durable."""
     leftovers = {NEW_DATA_FILE, RENAME_MARK_FILE, COPY_DIRECTORY}.intersection(os.listdir(directory))
     if leftovers:
-        _platform.flush(directory)
+        files.flush(directory)
     for name in sorted(leftovers):
-        with _platform.ignore_system_errors():
+        with system.ignore_system_errors():
             (os.rmdir if name == COPY_DIRECTORY else os.unlink)(os.path.join(directory, name))
 
 
 def error_code(error: BaseException) -> int | None:
     """Return the code of an LMDB or system error, or `None` for any other exception."""
     if isinstance(error, lmdb.Error):
-        return _platform.errno_of(getattr(error, "code", None) or 0)
+        return system.errno_of(getattr(error, "code", None) or 0)
     return error.errno if isinstance(error, OSError) else None
 
 
 def full_disk_reason(path: str, error: BaseException) -> str | None:
     """Describe a failed write to a file if it was caused by a lack of space."""
-    with _platform.ignore_system_errors():
-        free, limit = _platform.free_bytes(os.path.dirname(path)), _platform.file_size_limit()
+    with system.ignore_system_errors():
+        free, limit = files.free_bytes(os.path.dirname(path)), files.file_size_limit()
         size = os.path.getsize(path) if os.path.exists(path) else 0
         if limit is not None and size + _NEARLY_FULL_BYTES > limit:
             return (
                 f"cannot write to the disk ({error}); {free} bytes are free, and the file size limit is {limit} bytes"
             )
-        if free < _NEARLY_FULL_BYTES or error_code(error) in _platform.NO_SPACE:
+        if free < _NEARLY_FULL_BYTES or error_code(error) in files.NO_SPACE:
             return f"cannot write to the disk ({error}); {free} bytes are free"
     return None
 
@@ -196,14 +196,14 @@ def full_disk_reason(path: str, error: BaseException) -> str | None:
 def is_disk_full(directory: str) -> bool:
     """Return whether a directory's disk has almost no free space."""
     try:
-        return _platform.free_bytes(directory) < _NEARLY_FULL_BYTES
+        return files.free_bytes(directory) < _NEARLY_FULL_BYTES
     except OSError:  # The directory was moved while the journal is open.
         return False
 
 
 def check_free_space(journal: str, directory: str, needed_bytes: int) -> None:
     """Raise `JournalFullError` if a copy would fill the disk."""
-    free = _platform.free_bytes(directory)
+    free = files.free_bytes(directory)
     if free < needed_bytes:
         raise JournalFullError(journal, f"a copy needs {needed_bytes} bytes, and {free} are free")
 
@@ -214,7 +214,7 @@ def translate_errors(journal: str, path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if error.errno not in _platform.NO_SPACE:
+        if error.errno not in files.NO_SPACE:
             raise
         raise JournalFullError(journal, f"cannot write to the disk ({error})") from error
     except lmdb.Error as error:

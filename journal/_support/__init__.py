@@ -1,0 +1,9 @@
+"""Helpers that know nothing of journals. They import only from this folder.
+
+locks, files, processes  every call that depends on the operating system: 64-bit Linux, macOS or Windows
+system                   what those three share
+imports                  late imports that are safe during a fork
+sizes                    the limits and defaults of the public API
+redaction                formats exceptions without their secrets, and escapes untrusted text
+marks                    notes on an exception object where it came from
+"""
