@@ -16,7 +16,7 @@ from journal._format.records import FINISHED, CallRecord, JobRecord, LimitRecord
 WAITERS: Final = b"\x22"  # topic + rank + job -> JobRecord
 READY: Final = b"\x23"  # lane + priority + due time + operation -> JobRecord that a worker may claim
 LOOKUPS: Final = b"\x24"  # effect name + due time + digest of the call -> CallRecord, if workers check the effect
-EVENTS: Final = b"\x25"  # job + digest of the name + digest of the ID -> EventRecord
+EVENTS: Final = b"\x25"  # job + digest of the name + digest of the ID -> MessageRecord
 ORDER_GROUPS: Final = b"\x26"  # handler + order + operation -> JobRecord, while it holds back later jobs
 TIMERS: Final = b"\x27"  # time + job or count -> JobRecord or LimitRecord that needs a worker at that time
 JOB_STATUSES: Final = b"\x28"  # status + handler + operation -> JobRecord
@@ -247,8 +247,8 @@ def topics_of(job: JobRecord) -> list[bytes]:
             topics.append(Topic.END_OF_ATTEMPT + (job.effect or b""))
         case "restored":
             topics.append(Topic.CONFIRMATION + b"")
-        case "code-changed" if job.requires:
-            topics.append(Topic.DECLARATION + encode((job.handler, job.requires)))
+        case "code-changed" if job.required_declarations:
+            topics.append(Topic.DECLARATION + encode((job.handler, job.required_declarations)))
         case "code-changed" | "diverged":
             topics.append(Topic.NEW_PROCESS + job.handler.encode())
         case "invalid-operation" if job.order is not None:
@@ -263,7 +263,7 @@ def app_keys(record: records.AppRecord) -> tuple[bytes, ...]:
             return tuple(_job_keys(record))
         case CallRecord():
             return tuple(_call_keys(record))
-        case records.EventRecord():
+        case records.MessageRecord():
             return (event_key(record.job, record.name, record.id),)
         case records.SubmissionRecord():
             key = submission_key(record.stream, record.epoch, record.op_id)

@@ -275,7 +275,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         result: The handler's return value, as JSON.
         effect: The encoded key of the effect because of which the job is waiting or parked.
         wait: The name of the sleep, event or job that the job is waiting for.
-        requires: The effects and steps that a worker needs to resume a `code-changed` job.
+        required_declarations: The effects and steps that a worker needs to resume a `code-changed` job.
         actor: The operator who made this change, for the reason in `note`.
         traceback: The traceback of `error`, if the handler's own code raised it.
         worker: The host and the process of `owner`.
@@ -291,10 +291,10 @@ class JobRecord(Stored, frozen=True, tag=7):
         debounced_at: The submission time of the first job that this one replaced, or 0.
         topics: The things whose change wakes the job. See `Topic`.
         gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
-        needs: The counts of the limits that a delayed call or execution has to take together.
+        awaited_limits: The counts of the limits that a delayed call or execution has to take together.
         limited_since: When the job first waited for those limits, or 0.
         counts: The counts of the handler's limits in which the execution holds a slot, under the number `permit`.
-        accepted: Replays need not reach the calls that started at or before this position.
+        path_accepted_at: Replays need not reach the calls that started at or before this position.
         has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
         root: The position of the operation of the first job in the chain of jobs that submitted this one, as children or
@@ -326,7 +326,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     result: bytes | None = None
     effect: bytes | None = None
     wait: str | None = None
-    requires: tuple[str, ...] = ()
+    required_declarations: tuple[str, ...] = ()
     actor: str | None = None
     note: str | None = None
     traceback: str | None = None
@@ -344,11 +344,11 @@ class JobRecord(Stored, frozen=True, tag=7):
     debounced_at: int = 0
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None
-    needs: tuple[bytes, ...] = ()
+    awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
     counts: tuple[bytes, ...] = ()
     permit: int = 0
-    accepted: int = 0
+    path_accepted_at: int = 0
     has_stalled: bool = False
     labels: Labels = ()
     parent: bytes = b""
@@ -372,8 +372,8 @@ class CallRecord(Stored, frozen=True, tag=8):
         generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
         runs: The attempts. For a wait, how many executions in a row have started a new wait in place of the last one.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
-        pinned: `failed`, `uncertain` or `pruned` if the handler continued past that outcome. Replays then get the same
-            outcome and `error`, even if an operator has resolved the effect since, or its tombstone is gone.
+        seen_outcome: `failed`, `uncertain` or `pruned` if the handler continued past that outcome. Replays then get the
+            same outcome and `error`, even if an operator has resolved the effect since, or its tombstone is gone.
         has_excluded: Whether `arguments` is incomplete.
         resend: The position of the effect's event that an operator resolved with `resend`, or 0.
         is_job_scoped: Whether the function was declared with `scope="job"`.
@@ -409,7 +409,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     runs: int = 0
     failed_lookups: int = 0
     due_at: int | None = None
-    pinned: Literal["failed", "uncertain", "pruned"] | None = None
+    seen_outcome: Literal["failed", "uncertain", "pruned"] | None = None
     error: str | None = None
     has_excluded: bool = False
     resend: int = 0
@@ -430,7 +430,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     outer: bytes = b""
 
 
-class EventRecord(Stored, frozen=True, tag=9):
+class MessageRecord(Stored, frozen=True, tag=9):
     """A value that was delivered to a job, as JSON. It is `None` if a wait expired before a value without an ID came.
 
     Attributes:
@@ -540,7 +540,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
 
 
 AppRecord = (
-    JobRecord | CallRecord | EventRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
+    JobRecord | CallRecord | MessageRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
 )
 StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
 LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | TombstoneRecord | AppRecord
@@ -557,7 +557,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     TombstoneRecord: "tombstones",
     JobRecord: "durability/job",
     CallRecord: "durability/call",
-    EventRecord: "durability/event",
+    MessageRecord: "durability/event",
     SubmissionRecord: "durability/submission",
     LabelRecord: "durability/labels",
     PauseRecord: "durability/pause",
@@ -571,7 +571,7 @@ CONTENT_FIELDS: Final[dict[type[LogRecord], str]] = {
     StepRecord: "value",
     JobRecord: "result",
     CallRecord: "arguments",
-    EventRecord: "value",
+    MessageRecord: "value",
 }
 
 

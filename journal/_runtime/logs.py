@@ -19,9 +19,9 @@ from journal._format.records import (
     AppRecord,
     CompactionRecord,
     EffectEntry,
-    EventRecord,
     JobRecord,
     LogRecord,
+    MessageRecord,
     OperationRecord,
     Phase,
     ReplicaRecord,
@@ -82,7 +82,7 @@ class EventLog:
             for record in records:
                 if type(record) is EffectEntry and record.phase is not INTENT and record.phase is not ACCEPTED:
                     break
-                if type(record) in (JobRecord, EventRecord) and getattr(record, "error", None):
+                if type(record) in (JobRecord, MessageRecord) and getattr(record, "error", None):
                     break
             else:
                 return

@@ -22,20 +22,21 @@ from journal.errors import CorruptRecordError, UnsupportedFormatError
 
 _JOB_FIELDS: Final = """
     handler stream epoch op_id operation submitted_at at previous status order generation failures deaths owner due_at
-    reason error result effect wait requires actor note traceback worker claim is_isolated ready_at ready_after assignee
-    priority is_new is_behind is_unprepared holds_order debounced_at topics gather needs limited_since counts permit
-    accepted has_stalled labels parent parent_id root cancels_children divergence is_expired not_before
+    reason error result effect wait required_declarations actor note traceback worker claim is_isolated ready_at
+    ready_after assignee priority is_new is_behind is_unprepared holds_order debounced_at topics gather awaited_limits
+    limited_since counts permit path_accepted_at has_stalled labels parent parent_id root cancels_children divergence
+    is_expired not_before
 """
 _CALL_FIELDS: Final = """
-    job kind key name is_keyed arguments at previous generation runs failed_lookups due_at pinned error has_excluded
-    resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_since traceback
-    sources answer checked_restore value_hash outer
+    job kind key name is_keyed arguments at previous generation runs failed_lookups due_at seen_outcome error
+    has_excluded resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_since
+    traceback sources answer checked_restore value_hash outer
 """
 _FIELDS: Final[dict[int, tuple[type[records.Stored], list[str]]]] = {
     7: (records.JobRecord, _JOB_FIELDS.split()),
     8: (records.CallRecord, _CALL_FIELDS.split()),
 }
-"""By tag, the current type of a record and its fields in format 4. Other records are the same in both formats."""
+"""By tag, the current type of a record and its fields in format 4, under their current names. Other records are unchanged."""
 
 CHECKED_TABLES: Final = (_store.CURSORS, _store.HANDLERS, _store.OUTBOX)
 """The tables whose rows `check_finished` needs."""

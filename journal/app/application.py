@@ -14,11 +14,11 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, over
 
 from journal import sync
 from journal._codec.payloads import Codec
-from journal._core.jobs.model.declarations import LimitUse, Policy
+from journal._core.jobs.model.declarations import CallSpec, LimitUse
 from journal._core.jobs.model.reading import JobName, info_of, search_jobs
 from journal._core.jobs.queue import intake, schedules
 from journal._core.jobs.running import waits
-from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
@@ -42,7 +42,7 @@ from journal.app.options import (
     optional_seconds,
 )
 from journal.app.registry import HandlerDefinition, Registry
-from journal.app.session import Sessions, in_thread
+from journal.app.session import SessionOpener, in_thread
 from journal.app.signatures import Function
 from journal.app.worker.dispatcher import SHUTDOWN_SECONDS, Dispatcher
 from journal.values import Finding, JobInfo, Recovered
@@ -106,7 +106,7 @@ class App:
         self._configure(location, concurrency, {"grace": grace, "inline_reconcile": True, **options})
         self._codec = Codec(options.get("enc_hook"), options.get("dec_hook"))
         self._registry = Registry(periods=check_periods(retention, forget_after))
-        self._sessions = Sessions(self._registry, self._open, self._new_log)
+        self._opener = SessionOpener(self._registry, self._open, self._new_log)
 
     def _configure(self, location: str | os.PathLike[str], concurrency: int, options: dict[str, Any]) -> None:
         inspect.signature(sync.open).bind(location, **options)
@@ -129,8 +129,8 @@ class App:
         You can keep this object. Like the app, it opens the journal again after a storage failure, a fork or `close`.
         An iterator that it has returned does not, and raises an error.
         """
-        self._sessions.get()
-        return self._sessions.journal
+        self._opener.get()
+        return self._opener.journal
 
     def close(self) -> None:
         """Stop the app's workers in this process, wait for running effects to finish, and close the journal.
@@ -141,8 +141,8 @@ class App:
             RuntimeError: Closing would deadlock, because it was called from a job, an effect, a worker's event loop, or
                 a signal handler that interrupted `recover`.
         """
-        context.reject_in_job(self._sessions, "close()")
-        self._sessions.close()
+        context.reject_in_job(self._opener, "close()")
+        self._opener.close()
 
     async def close_async(self) -> None:
         """Stop the app's workers in this process, wait for running effects to finish, and close the journal.
@@ -299,8 +299,8 @@ class App:
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
             check_window(function.name, idempotent, self._registry.periods)
-            policy = Policy(kind="effect", name=function.name, **options)
-            return self._declare(EffectDefinition(function, policy, idempotent=idempotent, grace=grace, **common))
+            spec = CallSpec(kind="effect", name=function.name, **options)
+            return self._declare(EffectDefinition(function, spec, idempotent=idempotent, grace=grace, **common))
 
         return decorate if function is None else decorate(function)
 
@@ -369,16 +369,16 @@ class App:
 
         def decorate(plain: Any) -> Any:
             function = Function(plain, name, self._codec)
-            policy = Policy(kind="step", name=function.name, **options)
+            spec = CallSpec(kind="step", name=function.name, **options)
             return self._declare(
-                StepDefinition(function, policy, key=key, exclude=exclude, limits=limits, run_timeout=run_timeout)
+                StepDefinition(function, spec, key=key, exclude=exclude, limits=limits, run_timeout=run_timeout)
             )
 
         return decorate if function is None else decorate(function)
 
     def _declare(self, definition: StepDefinition) -> Any:
         self._registry.add_callee(definition)
-        return definition.wrap(self._sessions)
+        return definition.wrap(self._opener)
 
     @overload
     def handler(self, function: Callable[[T], Coroutine[Any, Any, R]], /) -> Handler[T, Coroutine[Any, Any, R], R]: ...
@@ -539,7 +539,7 @@ class App:
     def _declare_handler(self, function: Function, stream: str, options: dict[str, Any]) -> Handler[Any, Any, Any]:
         check_function(function.call, f"handler {function.name!r}", ("operation",), is_async=True)
         self._registry.add_handler(HandlerDefinition(function, {"stream": check_stream(stream), **options}))
-        return Handler(self._sessions, function, stream)
+        return Handler(self._opener, function, stream)
 
     def around_job(self, hook: Hook) -> Hook:
         """Register a context manager that wraps each run of every handler, for example to add the job's ID to logs.
@@ -586,7 +586,7 @@ class App:
 
         The result is `None` outside a handler, and also inside an effect, step or `reconcile` lookup.
         """
-        job = context.job_scope(self._sessions)
+        job = context.job_scope(self._opener)
         return info_of(job.execution.claim) if job else None
 
     def sleep(self, name: str, duration: Duration | datetime) -> None:
@@ -726,23 +726,30 @@ class App:
         coroutine = self._wait_async("wait_all_async", self._wait_for_sources, name, _listed(sources), timeout)
         return context.PendingAnswer("wait_all_async", coroutine)
 
-    def _wait_for_any(self, execution: Execution, turn: Turn, name: Any, sources: Any, timeout: Any) -> Steps[Any]:
+    def _wait_for_any(
+        self, execution: Execution, open_call: OpenCall, name: Any, sources: Any, timeout: Any
+    ) -> Steps[Any]:
         if sources == []:
             raise ValueError(f"wait_any({name!r}) has no sources, so nothing could end it; pass an event name or a job")
-        ready = yield from self._wait_for_sources(execution, turn, name, sources, timeout, needs_all=False)
+        ready = yield from self._wait_for_sources(execution, open_call, name, sources, timeout, needs_all=False)
         return ready[0] if ready else None
 
     def _wait_for_sources(
-        self, execution: Execution, turn: Turn, name: Any, sources: Any, timeout: Any, *, needs_all: bool = True
+        self,
+        execution: Execution,
+        open_call: OpenCall,
+        name: Any,
+        sources: Any,
+        timeout: Any,
+        *,
+        needs_all: bool = True,
     ) -> Steps[list[Any]]:
         names = [
-            source
-            if isinstance(source, str)
-            else job_name(self._sessions, source, "a source that is not an event name")
+            source if isinstance(source, str) else job_name(self._opener, source, "a source that is not an event name")
             for source in check_iterable(sources, "sources")
         ]
-        find = partial(find_jobs, self._sessions.get())
-        indexes = yield from waits.wait_for_sources(execution, turn, name, names, timeout, find, needs_all)
+        find = partial(find_jobs, self._opener.get())
+        indexes = yield from waits.wait_for_sources(execution, open_call, name, names, timeout, find, needs_all)
         return [sources[index] for index in indexes]
 
     def patched(self, name: str) -> bool:
@@ -774,12 +781,14 @@ class App:
         return context.PendingAnswer("patched_async", self._wait_async("patched_async", waits.patched, name))
 
     def _wait(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Any:
-        job = context.require_job(self._sessions, method)
-        return job.call(lambda execution, turn: wait(execution, turn, *arguments))
+        job = context.require_job(self._opener, method)
+        return job.call(lambda execution, open_call: wait(execution, open_call, *arguments))
 
     def _wait_async(self, method: str, wait: Callable[..., Steps[Any]], *arguments: Any) -> Coroutine[Any, Any, Any]:
-        job = context.require_job(self._sessions, method)
-        return context.track(job, method, job.call_async(lambda execution, turn: wait(execution, turn, *arguments)))
+        job = context.require_job(self._opener, method)
+        return context.track(
+            job, method, job.call_async(lambda execution, open_call: wait(execution, open_call, *arguments))
+        )
 
     # Inspecting jobs
 
@@ -811,7 +820,7 @@ class App:
         name = handler.name if isinstance(handler, Handler) else handler
         wanted = intake.check_labels({} if labels is None else labels)
         statuses = [each for each in STATUSES if status in (None, each)]
-        rows = search_jobs(self._sessions.get().handle.store, name, statuses, wanted, self._parent_name(parent))
+        rows = search_jobs(self._opener.get().handle.store, name, statuses, wanted, self._parent_name(parent))
         functions = {name: each.function for name, each in self._registry.handlers.copy().items()}
         return (typed_info(row, functions.get(row.record.handler)) for row in rows)
 
@@ -821,7 +830,7 @@ class App:
                 return None
             case (str(handler), str(op_id)):
                 return JobName(handler, op_id)
-        return job_name(self._sessions, parent, "a parent that is not a pair (handler, id)")
+        return job_name(self._opener, parent, "a parent that is not a pair (handler, id)")
 
     async def jobs_async(
         self,
@@ -841,7 +850,7 @@ class App:
             labels: Labels that a job must all have, from the handler's `labels` option.
             parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`.
         """
-        session = await self._sessions.get_async()
+        session = await self._opener.get_async()
         read = partial(session.handle.read_async, is_long=True)
         jobs = await read(partial(self.jobs, handler=handler, status=status, labels=labels, parent=parent))
         while page := await read(lambda: list(islice(jobs, PAGE_RECORDS))):
@@ -858,13 +867,13 @@ class App:
         written, but the handlers' other code does run. `progress` is called with the number of jobs checked so far and
         their total.
         """
-        context.reject_in_job(self._sessions, "check()")
+        context.reject_in_job(self._opener, "check()")
         with self._without_writing():
-            return iter(checking.check(self._sessions, progress))
+            return iter(checking.check(self._opener, progress))
 
     def _without_writing(self) -> contextlib.AbstractContextManager[Any]:
         """Open the journal read-only unless it is open. An ordinary first use would save the declarations."""
-        if self._sessions.current() is not None or self._location == ":memory:":
+        if self._opener.current() is not None or self._location == ":memory:":
             return contextlib.nullcontext()
         return self.override(self._location, readonly=True)
 
@@ -925,9 +934,9 @@ class App:
             yield finding
 
     def _audit(self, since: Any, until: Any, loop: asyncio.AbstractEventLoop | None) -> list[Finding]:
-        context.reject_in_job(self._sessions, "audit()")
+        context.reject_in_job(self._opener, "audit()")
         with self._without_writing():
-            return auditing.audit(self._sessions.get(), since, until, loop)
+            return auditing.audit(self._opener.get(), since, until, loop)
 
     # Running jobs
 
@@ -941,8 +950,8 @@ class App:
         Plain handlers run in a thread pool, or in the calling thread if the app's `concurrency` is 1. `async def`
         handlers run on a background event loop.
         """
-        context.reject_in_job(self._sessions, "recover()")
-        return Dispatcher(self._sessions, self._concurrency).recover()
+        context.reject_in_job(self._opener, "recover()")
+        return Dispatcher(self._opener, self._concurrency).recover()
 
     async def recover_async(self) -> Recovered:
         """Run all jobs that are new, due or interrupted, and then return counts of how they ended.
@@ -952,8 +961,8 @@ class App:
         If the call is cancelled, each job stops at its next effect, step or wait, and a later call or a worker
         continues it.
         """
-        context.reject_in_job(self._sessions, "recover_async()")
-        worker = Dispatcher(self._sessions, self._concurrency, running_loop())
+        context.reject_in_job(self._opener, "recover_async()")
+        worker = Dispatcher(self._opener, self._concurrency, running_loop())
         try:
             return await in_thread(worker.recover)
         except asyncio.CancelledError:
@@ -1018,7 +1027,7 @@ class App:
         slots = self._concurrency if concurrency is None else check_int(concurrency, "concurrency", 1)
         seconds = to_seconds(shutdown_timeout, "shutdown_timeout")
         names = None if handlers is None else self._handler_names(handlers)
-        return Dispatcher(self._sessions, slots, loop, handlers=names, shutdown_seconds=seconds)
+        return Dispatcher(self._opener, slots, loop, handlers=names, shutdown_seconds=seconds)
 
     def _handler_names(self, handlers: Any) -> set[str]:
         names = [each.name if isinstance(each, Handler) else each for each in check_iterable(handlers, "handlers")]

@@ -19,7 +19,7 @@ from journal._core.jobs.running.execution import CODE_REASONS, Execution
 from journal._format.job_index import topics_of
 from journal._format.records import UNFINISHED, JobRecord
 from journal._store import PAGE_RECORDS, Row
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.worker.runner import Runner
 from journal.values import Finding
 
@@ -27,9 +27,9 @@ _THREADS: Final = 8
 """Trials at once. One may have to wait for a second for a branch that never arrives."""
 
 
-def check(sessions: Sessions, progress: Callable[[int, int], object] | None) -> list[Finding]:
+def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) -> list[Finding]:
     """Return the problems of the handlers, and then those of the jobs in log order."""
-    session = sessions.get()
+    session = opener.get()
     findings = list(_check_handlers(session))
     jobs = [
         row
@@ -42,7 +42,7 @@ def check(sessions: Sessions, progress: Callable[[int, int], object] | None) -> 
         while page := list(islice(remaining, PAGE_RECORDS)):
             payloads = reading.read_payloads(session.ctx.store, page)
             trials = [
-                pool.submit(contextvars.copy_context().run, partial(_check_job, sessions, session, row, payload))
+                pool.submit(contextvars.copy_context().run, partial(_check_job, opener, session, row, payload))
                 for row, payload in zip(page, payloads, strict=True)
             ]
             findings += filter(None, [trial.result() for trial in trials])
@@ -68,7 +68,7 @@ def _check_handlers(session: Session) -> Iterator[Finding]:
             yield Finding("handlers", None, str(error), kind="invalid", handler=handler.name)
 
 
-def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
+def _check_job(opener: SessionOpener, session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
     job = row.record
     error = intake.find_error(session.ctx, session.app.handlers[job.handler], row, payload)
     stranded = None
@@ -76,7 +76,7 @@ def _check_job(sessions: Sessions, session: Session, row: Row[JobRecord], payloa
         ending = Ending(event="park", reason="invalid-operation", error=error)
     else:
         claim = Claim(row, payload, has_history=bool(row.position))
-        runner = Runner(sessions, session, claim, lambda: False, is_dry=True)
+        runner = Runner(opener, session, claim, lambda: False, is_dry=True)
         if runner.is_async:
             asyncio.run_coroutine_threadsafe(runner.run_async(), session.background_loop()).result()
         else:

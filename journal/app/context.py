@@ -15,19 +15,19 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
-from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks
 from journal.errors import Key
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-JobBuild = Callable[[Execution, Turn], Steps[Any]]
+JobBuild = Callable[[Execution, OpenCall], Steps[Any]]
 """Returns the generator for a call in a job."""
 DirectBuild = Callable[[Session], Steps[Any]]
 """Returns the generator for a call outside a job."""
@@ -58,7 +58,7 @@ class JobScope(msgspec.Struct):
         is_leaving_hooks: Whether the `around_job` hooks are exiting. Their submissions are not part of the job.
     """
 
-    sessions: Sessions
+    opener: SessionOpener
     session: Session
     execution: Execution
     pid: int
@@ -76,42 +76,42 @@ class JobScope(msgspec.Struct):
 
     def call(self, build: JobBuild) -> Any:
         """Run a call in this thread. Calls nested inside it do not belong to the job."""
-        turn = self.new_turn(is_async=False)
+        open_call = self.new_turn(is_async=False)
         if self.execution.is_suspended():
             self._note_late_call()
             if self.is_looping and current_task() is None:
                 time.sleep(_LOOP_PAUSE_SECONDS)
             raise self._suspension()
-        steps = self._enter(build, turn)
-        token = _current.set(_InsideCall(self.sessions, self.execution))
+        steps = self._enter(build, open_call)
+        token = _current.set(_InsideCall(self.opener, self.execution))
         try:
             return self._unwrap(self.session.run(steps))
         finally:
             _current.reset(token)
-            self.execution.replay.end(turn)
+            self.execution.replay.end(open_call)
 
     async def call_async(self, build: JobBuild) -> Any:
         """Run a call for the current task."""
         execution = self.execution
-        turn = self.new_turn(is_async=True)
+        open_call = self.new_turn(is_async=True)
         if execution.is_suspended():
             self._note_late_call()
             await asyncio.sleep(_LOOP_PAUSE_SECONDS if self.is_looping else 0)
             raise self._suspension()
-        steps = self._enter(build, turn)
-        execution.running.add(turn)  # The generator starts in a later iteration of the loop.
-        token = _current.set(_InsideCall(self.sessions, execution))
+        steps = self._enter(build, open_call)
+        execution.running.add(open_call)  # The generator starts in a later iteration of the loop.
+        token = _current.set(_InsideCall(self.opener, execution))
         try:
             with self.all_tasks.calling():
                 return self._unwrap(await self.session.runtime.driver().run_detached(steps))
         except asyncio.CancelledError:
-            execution.note_cancelled(turn)
+            execution.note_cancelled(open_call)
             raise
         finally:
             with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
                 _current.reset(token)
-            execution.running.discard(turn)
-            execution.replay.end(turn)
+            execution.running.discard(open_call)
+            execution.replay.end(open_call)
 
     def _note_late_call(self) -> None:
         """Count a call after the suspension. Park the job if the handler keeps making them."""
@@ -138,7 +138,7 @@ class JobScope(msgspec.Struct):
             return True
         return count >= _LOOP_MANY_CALLS or (count >= _LOOP_SEVERAL_CALLS and now >= since + _LOOP_SECONDS)
 
-    def new_turn(self, *, is_async: bool) -> Turn:
+    def new_turn(self, *, is_async: bool) -> OpenCall:
         """Return the turn for a call by the current task or thread."""
         task = current_task()
         is_main = (task or threading.get_ident()) == self.main
@@ -147,17 +147,19 @@ class JobScope(msgspec.Struct):
             if task is not None:
                 self.tasks.add(task)
         can_block = is_async or task is None
-        return Turn(is_main=is_main, is_async=is_async, can_block=can_block, started_at=self.session.ctx.monotonic())
+        return OpenCall(
+            is_main=is_main, is_async=is_async, can_block=can_block, started_at=self.session.ctx.monotonic()
+        )
 
-    def _enter(self, build: JobBuild, turn: Turn) -> Steps[Any]:
+    def _enter(self, build: JobBuild, open_call: OpenCall) -> Steps[Any]:
         execution = self.execution
         if self.is_closed:
             if not execution.endings:
                 job = execution.job
                 self.session.handle.log.emit("warning", "call_dropped", handler=job.handler, op_id=job.op_id)
             raise self._suspension()
-        steps = execution.enter(turn, build(execution, turn))
-        execution.replay.start(turn)
+        steps = execution.enter(open_call, build(execution, open_call))
+        execution.replay.start(open_call)
         return steps
 
     def _unwrap(self, result: Any) -> Any:
@@ -187,7 +189,7 @@ class JobScope(msgspec.Struct):
 class _InsideCall(msgspec.Struct, frozen=True):
     """Marks the code of an effect, step or lookup of a job."""
 
-    sessions: Sessions
+    opener: SessionOpener
     execution: Execution
 
 
@@ -216,50 +218,50 @@ def enter_job(scope: JobScope) -> None:
     start_hiding()
 
 
-def job_scope(sessions: Sessions) -> JobScope | None:
+def job_scope(opener: SessionOpener) -> JobScope | None:
     """Return the current job's scope, if the job belongs to this app."""
     scope = _current.get()
-    if isinstance(scope, JobScope) and scope.sessions is sessions and scope.pid == os.getpid():
+    if isinstance(scope, JobScope) and scope.opener is opener and scope.pid == os.getpid():
         return scope
     return None
 
 
-def acting_scope(sessions: Sessions) -> JobScope | None:
+def acting_scope(opener: SessionOpener) -> JobScope | None:
     """Act like `job_scope`, but return `None` for the end of an `around_job` hook."""
-    scope = job_scope(sessions)
+    scope = job_scope(opener)
     return None if scope is None or scope.is_leaving_hooks else scope
 
 
 def caller_root(session: Session) -> int:
     """Return the `JobRecord.root` for work that the current code starts, even in an effect, a step or a hook."""
     current = _current.get()
-    if current is None or current.sessions.registry is not session.registry:
+    if current is None or current.opener.registry is not session.registry:
         return 0
     job = current.execution.job
     return job.root or job.operation
 
 
-def require_job(sessions: Sessions, method: str) -> JobScope:
+def require_job(opener: SessionOpener, method: str) -> JobScope:
     """Return the current job's scope. Raise `RuntimeError` outside a job."""
-    if scope := job_scope(sessions):
+    if scope := job_scope(opener):
         return scope
     raise mark_misuse(
         RuntimeError(f"{method}() was called outside a job; call it from a handler, not an effect or step")
     )
 
 
-def reject_in_job(sessions: Sessions, method: str) -> None:
+def reject_in_job(opener: SessionOpener, method: str) -> None:
     """Raise `RuntimeError` in a handler."""
-    if job_scope(sessions):
+    if job_scope(opener):
         raise mark_misuse(
             RuntimeError(f"{method} could deadlock inside a job; to wait for another job, use its result()")
         )
 
 
-def reject_in_call(sessions: Sessions, method: str) -> None:
+def reject_in_call(opener: SessionOpener, method: str) -> None:
     """Raise `RuntimeError` inside an effect, step or lookup of a job."""
     current = _current.get()
-    if isinstance(current, _InsideCall) and current.sessions is sessions:
+    if isinstance(current, _InsideCall) and current.opener is opener:
         raise mark_misuse(
             RuntimeError(
                 f"{method} inside an effect or step would hold a worker's slot and could deadlock; "
@@ -268,12 +270,12 @@ def reject_in_call(sessions: Sessions, method: str) -> None:
         )
 
 
-def call(sessions: Sessions, in_job: JobBuild, direct: DirectBuild) -> Any:
+def call(opener: SessionOpener, in_job: JobBuild, direct: DirectBuild) -> Any:
     """Run an effect or step in this thread."""
-    if scope := job_scope(sessions):
+    if scope := job_scope(opener):
         return scope.call(in_job)
     try:
-        session = sessions.get()
+        session = opener.get()
         with hiding():
             return session.run(direct(session))
     except Exception as error:
@@ -281,16 +283,16 @@ def call(sessions: Sessions, in_job: JobBuild, direct: DirectBuild) -> Any:
         raise
 
 
-def call_async(sessions: Sessions, name: str, in_job: JobBuild, direct: DirectBuild) -> Coroutine[Any, Any, Any]:
+def call_async(opener: SessionOpener, name: str, in_job: JobBuild, direct: DirectBuild) -> Coroutine[Any, Any, Any]:
     """Return the coroutine for an effect or step."""
-    if scope := job_scope(sessions):
+    if scope := job_scope(opener):
         return track(scope, name, scope.call_async(in_job))
-    return _call_directly(sessions, direct)
+    return _call_directly(opener, direct)
 
 
-async def _call_directly(sessions: Sessions, direct: DirectBuild) -> Any:
+async def _call_directly(opener: SessionOpener, direct: DirectBuild) -> Any:
     try:
-        session = await sessions.get_async()
+        session = await opener.get_async()
         with hiding():
             return await session.runtime.driver().run_detached(direct(session))
     except Exception as error:
@@ -305,12 +307,12 @@ def track(scope: JobScope, name: str, coroutine: Coroutine[Any, Any, Any]) -> Co
 
 
 def tracked(method: F) -> F:
-    """Decorate an async method of an object with `_sessions`, so that a job notices if it is never awaited."""
+    """Decorate an async method of an object with `_opener`, so that a job notices if it is never awaited."""
 
     @functools.wraps(method)
     def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
         coroutine = method(self, *args, **kwargs)
-        scope = acting_scope(self._sessions)
+        scope = acting_scope(self._opener)
         return coroutine if scope is None else track(scope, method.__name__, coroutine)
 
     return cast("F", mark_async(wrapper))

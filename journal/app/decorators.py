@@ -15,13 +15,13 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
 from journal._core.effects.protocol import EffectCall, new_call
 from journal._core.effects.steps import StepCall
-from journal._core.jobs.model.declarations import LimitUse, Policy
+from journal._core.jobs.model.declarations import CallSpec, LimitUse
 from journal._core.jobs.running import direct
-from journal._core.jobs.running.branches import QUIET_SECONDS, Turn
-from journal._core.jobs.running.calls import JobCall
+from journal._core.jobs.running.branches import QUIET_SECONDS, OpenCall
+from journal._core.jobs.running.calls import EffectInJob
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.retries import RunTimeoutError
-from journal._core.jobs.running.step_calls import JobStep
+from journal._core.jobs.running.step_calls import StepInJob
 from journal._core.requests import Context, Log, Steps
 from journal._core.validation import check_function, wrapped_by
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT, CallRecord
@@ -32,7 +32,7 @@ from journal._support.sizes import VALUE_BYTES_MAX
 from journal.app import context
 from journal.app.options import Limit, optional_seconds
 from journal.app.registry import Registry
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.signatures import Function, is_async, mark_async
 from journal.errors import Key, NotPerformed
 from recovery import Intent
@@ -104,7 +104,7 @@ class StepDefinition:
     def __init__(
         self,
         function: Function,
-        policy: Policy,
+        spec: CallSpec,
         *,
         key: Any,
         exclude: Collection[str],
@@ -120,14 +120,14 @@ class StepDefinition:
         self._key_names = [] if key is None else function.names_taken_by(key, "key")
         self._run_timeout = optional_seconds(run_timeout, "run_timeout")
         self._limit_names: dict[LimitUse, list[str]] = {}
-        self.policy = replace(
-            policy,
+        self.spec = replace(
+            spec,
             limits=tuple(self._use(limit) for limit in limits),
             has_excluded=bool(self._excluded),
             key_uses_excluded=any(name in self._excluded for name in self._key_names),
         )
         self._bound = [name for name in function.signature.parameters if name not in self._excluded]
-        self.stored = self._bound if policy.kind == "effect" else []
+        self.stored = self._bound if spec.kind == "effect" else []
         self.has_lookup = False
         self._has_warned = False
 
@@ -140,7 +140,7 @@ class StepDefinition:
         self._limit_names[use] = names
         return use
 
-    def wrap(self, sessions: Sessions) -> Any:
+    def wrap(self, opener: SessionOpener) -> Any:
         """Return the wrapper that `@app.step` puts in place of the function. It records and reuses results."""
         function = self.function
 
@@ -153,8 +153,8 @@ class StepDefinition:
             in_job = partial(self._call_in_job, run, bound.arguments)
             directly = partial(self._call_directly, run, bound.arguments)
             if function.is_async:
-                return context.call_async(sessions, function.name, in_job, directly)
-            return context.call(sessions, in_job, directly)
+                return context.call_async(opener, function.name, in_job, directly)
+            return context.call(opener, in_job, directly)
 
         return mark_async(wrapper) if function.is_async else wrapper
 
@@ -164,13 +164,13 @@ class StepDefinition:
         if self._key is not None:
             parts = self._key(**{name: arguments[name] for name in self._key_names})
             parts = parts if isinstance(parts, tuple) else (parts,)
-        if self.policy.is_shared:
+        if self.spec.is_shared:
             return (name, *parts)
         if execution is None:
-            fix = "omit scope='job'" if self.policy.is_job_scoped else "declare key="
+            fix = "omit scope='job'" if self.spec.is_job_scoped else "declare key="
             raise mark_misuse(
                 RuntimeError(
-                    f"{self.policy.kind} {name!r} was called outside a job; start the handler with submit() and make the "
+                    f"{self.spec.kind} {name!r} was called outside a job; start the handler with submit() and make the "
                     f"call in its thread or in one with a copy of its context, or {fix} to identify a direct call"
                 )
             )
@@ -186,29 +186,29 @@ class StepDefinition:
         if not self._has_warned and not self.function.is_async and context.current_task() is not None:
             if any(map(is_async, wrapped_by(self.function.call))):
                 raise TypeError(
-                    f"{self.policy.kind} {self.function.name!r} is an async def behind a plain decorator, and was "
+                    f"{self.spec.kind} {self.function.name!r} is an async def behind a plain decorator, and was "
                     "called in an event loop; make the decorator's wrapper an async def that awaits the function, or "
                     "use asyncio.to_thread() if the wrapper runs the coroutine itself"
                 )
             self._has_warned = True
             advice = "declare it with async def, or call it through asyncio.to_thread()"
-            yield Log("warning", "event_loop_blocked", {self.policy.kind: self.function.name, "advice": advice})
+            yield Log("warning", "event_loop_blocked", {self.spec.kind: self.function.name, "advice": advice})
 
     def _call_directly(self, run: Callable[[], Any], arguments: Arguments, session: Session) -> Steps[Any]:
         self._hide_secrets(arguments)
         call = self._new_step(session.ctx, self._key_for(arguments, None), run, arguments)
         yield from self._check_caller()
-        yield from direct.link_nested(session.ctx, self.policy, call.encoded_key, context.outer_call.get())
-        return (yield from direct.DirectStep(session.app, call, self.policy, arguments).run())
+        yield from direct.link_nested(session.ctx, self.spec, call.encoded_key, context.outer_call.get())
+        return (yield from direct.DirectStep(session.app, call, self.spec, arguments).run())
 
     def _call_in_job(
-        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
+        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, open_call: OpenCall
     ) -> Steps[Any]:
         self._hide_secrets(arguments)
         run = self._limit_time(run, execution, self._run_timeout, may_cancel=True)
         call = self._new_step(execution.ctx, self._key_for(arguments, execution), run, arguments)
         yield from self._check_caller()
-        return (yield from JobStep(call, self.policy, arguments, execution, turn).run())
+        return (yield from StepInJob(call, self.spec, arguments, execution, open_call).run())
 
     def _new_step(self, ctx: Context, key: Key, run: Callable[[], Any], arguments: Arguments) -> StepCall:
         try:
@@ -255,11 +255,11 @@ class StepDefinition:
         """Wrap `run`, so that the calls that it makes are linked to this one."""
 
         def run_plain() -> Any:
-            with context.inside(self.policy.kind, key):
+            with context.inside(self.spec.kind, key):
                 return run()
 
         async def run_async() -> Any:
-            with context.inside(self.policy.kind, key):
+            with context.inside(self.spec.kind, key):
                 return await run()
 
         return run_async if self.function.is_async else run_plain
@@ -268,8 +268,8 @@ class StepDefinition:
 class EffectDefinition(StepDefinition):
     """Holds a function that is decorated with `@app.effect` and its options, and records the function's calls."""
 
-    def __init__(self, function: Function, policy: Policy, *, idempotent: Any, grace: Any, **common: Any) -> None:
-        super().__init__(function, policy, **common)
+    def __init__(self, function: Function, spec: CallSpec, *, idempotent: Any, grace: Any, **common: Any) -> None:
+        super().__init__(function, spec, **common)
         self._guarantee = AT_MOST_ONCE if idempotent is False else IDEMPOTENT
         self._grace = optional_seconds(grace, "grace", allow_zero=True)
         self._window = None
@@ -280,10 +280,10 @@ class EffectDefinition(StepDefinition):
         self._is_lookup_async = False
         self.audit: Callable[..., Any] | None = None
 
-    def wrap(self, sessions: Sessions) -> Any:
+    def wrap(self, opener: SessionOpener) -> Any:
         """Return the wrapper that `@app.effect` puts in place of the function, with its `reconcile` and `audit`."""
-        wrapper = super().wrap(sessions)
-        wrapper.reconcile = partial(self._set_lookup, sessions.registry)
+        wrapper = super().wrap(opener)
+        wrapper.reconcile = partial(self._set_lookup, opener.registry)
         wrapper.audit = self._set_audit
         return wrapper
 
@@ -317,12 +317,12 @@ class EffectDefinition(StepDefinition):
         for hook in session.direct_call_hooks.copy():
             hook(self.function.name, call.encoded_key)
         yield from self._check_caller()
-        yield from direct.link_nested(call.ctx, self.policy, call.encoded_key, context.outer_call.get())
-        direct_call = direct.DirectCall(session.app, call, self.policy, encoded, arguments)
+        yield from direct.link_nested(call.ctx, self.spec, call.encoded_key, context.outer_call.get())
+        direct_call = direct.DirectCall(session.app, call, self.spec, encoded, arguments)
         return (yield from direct_call.run(context.caller_root(session)))
 
     def _call_in_job(
-        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, turn: Turn
+        self, run: Callable[[], Any], arguments: Arguments, execution: Execution, open_call: OpenCall
     ) -> Steps[Any]:
         self._hide_secrets(arguments)
         key = self._key_for(arguments, execution)
@@ -336,7 +336,7 @@ class EffectDefinition(StepDefinition):
         if stored and stored != encoded and self._mean_the_same(ctx, stored, request):
             call.request = None  # The effect stays bound to the stored arguments.
         yield from self._check_caller()
-        return (yield from JobCall(call, self.policy, encoded, arguments, execution, turn).run())
+        return (yield from EffectInJob(call, self.spec, encoded, arguments, execution, open_call).run())
 
     def _encode(self, arguments: Arguments) -> tuple[bytes, Arguments]:
         """Return the stored arguments as a JSON object, and their values as they read back."""
@@ -389,12 +389,12 @@ class EffectDefinition(StepDefinition):
             return self.function.call(*bound.args, **bound.kwargs)
 
         # A limit whose `by` function needs an excluded argument cannot be applied.
-        limits = tuple(use for use in self.policy.limits if stored.keys() >= set(self._limit_names.get(use, ())))
+        limits = tuple(use for use in self.spec.limits if stored.keys() >= set(self._limit_names.get(use, ())))
         needed = {name for use in limits for name in self._limit_names.get(use, ())}
         call = self._new_call(session.ctx, decode_key(row.record.key), resend, partial(self._load, stored), None)
-        policy = replace(self.policy, limits=limits)
-        return direct.StoredCall(
-            session.app, call, policy, row, lambda: {name: self._load(stored, name) for name in needed}
+        spec = replace(self.spec, limits=limits)
+        return direct.BackgroundLookup(
+            session.app, call, spec, row, lambda: {name: self._load(stored, name) for name in needed}
         ).run()
 
     def _new_call(self, ctx: Context, key: Key, run: Any, argument: Callable[[str], Any], request: Any) -> EffectCall:

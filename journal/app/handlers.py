@@ -22,20 +22,20 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running import waits
 from journal._core.jobs.running.actions import Action, RecordedAction
-from journal._core.jobs.running.branches import Turn
+from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.submissions import Item, Submitter
 from journal._core.log import outbox
 from journal._core.requests import Read, Steps
 from journal._core.validation import check_bool, check_iterable
 from journal._format import job_index as keys
-from journal._format.records import CallKind, EventRecord, JobRecord, OutboxRow
+from journal._format.records import CallKind, JobRecord, MessageRecord, OutboxRow
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, Wakeup
 from journal._store import Reader, Row, Write
 from journal._support.marks import mark_misuse
 from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX
 from journal.app import context
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.signatures import Function
 from journal.errors import JobCancelledError, JobConflictError, JobNotFoundError, JobParkedError
 from journal.values import JobInfo
@@ -46,26 +46,26 @@ Operation = TypeVar("Operation")
 Returned = TypeVar("Returned")
 Result = TypeVar("Result")
 
-_Action = Callable[[Session, Execution | None, Turn | None], Steps[T]]
+_Action = Callable[[Session, Execution | None, OpenCall | None], Steps[T]]
 """Returns the generator for an action. It gets the execution and the turn if a handler has asked for the action."""
 _Change = Callable[[Session, Action, reading.Find], Steps[bool]]
 """Returns the generator that changes a job."""
 
 
-def _act(sessions: Sessions, action: _Action[T]) -> T:
+def _act(opener: SessionOpener, action: _Action[T]) -> T:
     """Run an action that affects jobs. In a handler it counts as a call, so a suspended job cannot take it."""
-    if job := context.acting_scope(sessions):
+    if job := context.acting_scope(opener):
         result: T = job.call(partial(action, job.session))
         return result
-    session = sessions.get()
+    session = opener.get()
     return session.run(action(session, None, None))
 
 
-async def _act_async(sessions: Sessions, action: _Action[T]) -> T:
-    if job := context.acting_scope(sessions):
+async def _act_async(opener: SessionOpener, action: _Action[T]) -> T:
+    if job := context.acting_scope(opener):
         result: T = await job.call_async(partial(action, job.session))
         return result
-    session = await sessions.get_async()
+    session = await opener.get_async()
     return await session.run_async(action(session, None, None))
 
 
@@ -83,13 +83,13 @@ class Handler(Generic[Operation, Returned, Result]):
         stream: The name under which its submitted values are stored. By default, it is the handler's name.
     """
 
-    def __init__(self, sessions: Sessions, function: Function, stream: str) -> None:
+    def __init__(self, opener: SessionOpener, function: Function, stream: str) -> None:
         functools.update_wrapper(self, function.call, updated=())
         for name in ("__code__", "__defaults__", "__kwdefaults__"):  # for inspect.iscoroutinefunction
             setattr(self, name, getattr(function.call, name, None))
         self.name = function.name
         self.stream = stream
-        self._sessions = sessions
+        self._opener = opener
         self._function = function
 
     def __repr__(self) -> str:
@@ -167,48 +167,48 @@ class Handler(Generic[Operation, Returned, Result]):
     def _submit(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
         items = _check_items(pairs)
         if connection is None:
-            return _act(self._sessions, partial(self._append, items, delay))
+            return _act(self._opener, partial(self._append, items, delay))
         entries = self._entries_for(items, delay)
-        return self._enqueued(items, entries, self._sessions.enqueue(connection, entries))
+        return self._enqueued(items, entries, self._opener.enqueue(connection, entries))
 
     async def _submit_async(self, pairs: Any, delay: Any, connection: Any) -> list[Job[Result]]:
         items = _check_items(pairs)
         if connection is None:
-            return await _act_async(self._sessions, partial(self._append, items, delay))
-        entries = await _act_async(self._sessions, partial(self._outbox_entries, items, delay))
-        session = await self._sessions.get_async()
+            return await _act_async(self._opener, partial(self._append, items, delay))
+        entries = await _act_async(self._opener, partial(self._outbox_entries, items, delay))
+        session = await self._opener.get_async()
         return self._enqueued(items, entries, await session.handle.enqueue_async(connection, entries))
 
     def _entries_for(self, pairs: Any, delay: Any) -> list[OutboxRow]:
         """Check and encode operations that will be submitted when a transaction commits."""
-        return _act(self._sessions, partial(self._outbox_entries, _check_items(pairs), delay))
+        return _act(self._opener, partial(self._outbox_entries, _check_items(pairs), delay))
 
     def _submitter(self, session: Session) -> Submitter:
         if self.name not in session.app.handlers:  # It was declared while the calling job was running.
-            session = self._sessions.get()
+            session = self._opener.get()
         hooks, handler = session.handle.hooks, session.app.handlers[self.name]
         is_untyped = hooks.schema.type_codec.type is Any or handler.schedule is not None
         schema = handler.schema if is_untyped else hooks.schema
         return Submitter(session.ctx, hooks, handler, schema, context.caller_root(session))
 
     def _append(
-        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None
+        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, open_call: OpenCall | None
     ) -> Steps[list[Job[Result]]]:
         submitter = self._submitter(session)
-        if execution is None or turn is None:
+        if execution is None or open_call is None:
             epochs = yield from submitter.submit(items, delay)
         else:
-            epochs = yield from submitter.submit_children(execution, turn, items, delay)
+            epochs = yield from submitter.submit_children(execution, open_call, items, delay)
         session.note_submission(self.stream)
         return [self._job(op_id, epoch) for (op_id, _), epoch in zip(items, epochs, strict=True)]
 
     def _outbox_entries(
-        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, turn: Turn | None
+        self, items: list[Item], delay: Any, session: Session, execution: Execution | None, open_call: OpenCall | None
     ) -> Steps[list[OutboxRow]]:
         submitter = self._submitter(session)
         entries = yield from submitter.outbox_entries(items, delay)
-        if execution is not None and turn is not None:
-            yield from submitter.before_enqueue(execution, turn, items)
+        if execution is not None and open_call is not None:
+            yield from submitter.before_enqueue(execution, open_call, items)
         return entries
 
     def _enqueued(self, items: list[Item], entries: list[OutboxRow], entry_ids: list[int]) -> list[Job[Result]]:
@@ -223,7 +223,7 @@ class Handler(Generic[Operation, Returned, Result]):
         return self._job(check_name(id, "op_id", OP_ID_BYTES_MAX), None)
 
     def _job(self, op_id: str, epoch: int | None, outbox_id: int = 0) -> Job[Result]:
-        return Job(self._sessions, self._function, JobName(self.name, op_id, epoch, self.stream), outbox_id)
+        return Job(self._opener, self._function, JobName(self.name, op_id, epoch, self.stream), outbox_id)
 
 
 def _check_items(pairs: Any) -> list[Item]:
@@ -251,10 +251,10 @@ class Job(Generic[Result]):
         id: The ID with which the job was submitted.
     """
 
-    def __init__(self, sessions: Sessions, function: Function, name: JobName, outbox_id: int = 0) -> None:
+    def __init__(self, opener: SessionOpener, function: Function, name: JobName, outbox_id: int = 0) -> None:
         self.handler = name.handler
         self.id = name.op_id
-        self._sessions = sessions
+        self._opener = opener
         self._function = function
         self._name = name
         self._outbox_id = outbox_id
@@ -267,7 +267,7 @@ class Job(Generic[Result]):
 
         Inside a handler, do not base a decision on the answer. It is not recorded, so a replay may get a different one.
         """
-        session = self._sessions.get()
+        session = self._opener.get()
         return typed_info(session.run(self._read(session)), self._function)
 
     async def info_async(self) -> JobInfo:
@@ -275,7 +275,7 @@ class Job(Generic[Result]):
 
         This is the async form of `info`.
         """
-        session = await self._sessions.get_async()
+        session = await self._opener.get_async()
         return typed_info(await session.run_async(self._read(session)), self._function)
 
     def result(self, timeout: Duration | None = None) -> Result:
@@ -295,13 +295,13 @@ class Job(Generic[Result]):
             TypeError: `timeout` was passed inside a handler.
             RuntimeError: It was called in a job's effect or step, or would block the event loop of a worker.
         """
-        if caller := context.job_scope(self._sessions):
+        if caller := context.job_scope(self._opener):
             result: Result = caller.call(partial(self._wait_in_job, caller.session, timeout))
             return result
-        deadline, session = self._deadline(timeout), self._sessions.get()
+        deadline, session = self._deadline(timeout), self._opener.get()
         while True:
             if session.is_broken:
-                session = self._sessions.get()
+                session = self._opener.get()
             wakeup = Wakeup()
             with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = session.run(self._read(session))
@@ -320,13 +320,13 @@ class Job(Generic[Result]):
         This is the async form of `result`, which lists the errors. `timeout` is in seconds or a `timedelta`, and is not
         allowed inside a handler.
         """
-        if caller := context.job_scope(self._sessions):
+        if caller := context.job_scope(self._opener):
             result: Result = await caller.call_async(partial(self._wait_in_job, caller.session, timeout))
             return result
-        deadline, session = self._deadline(timeout), await self._sessions.get_async()
+        deadline, session = self._deadline(timeout), await self._opener.get_async()
         while True:
             if session.is_broken:
-                session = await self._sessions.get_async()
+                session = await self._opener.get_async()
             wakeup = LoopWakeup()
             with session.waiters.add((self.handler, self.id), wakeup.set) as waiter:
                 row = await session.run_async(self._read(session))
@@ -336,10 +336,10 @@ class Job(Generic[Result]):
                 session.waiters.poll(waiter, row)
                 await wakeup.wait(None if timeout is None else seconds)
 
-    def _wait_in_job(self, session: Session, timeout: Any, execution: Execution, turn: Turn) -> Steps[Result]:
+    def _wait_in_job(self, session: Session, timeout: Any, execution: Execution, open_call: OpenCall) -> Steps[Result]:
         if timeout is not None:
             raise TypeError("result() takes no timeout in a job; first call app.wait_any(name, [job], timeout=...)")
-        row = yield from waits.wait_for_job(execution, turn, self._name, partial(find_jobs, session))
+        row = yield from waits.wait_for_job(execution, open_call, self._name, partial(find_jobs, session))
         if row.record.status == "cancelled":
             raise JobCancelledError(self.handler, self.id, row.record.reason)
         try:
@@ -379,9 +379,9 @@ class Job(Generic[Result]):
             action = partial(self._deliver, name, value, id)
             if (caller := self._own_scope()) and caller.execution.endings:
                 return caller.session.run(action(caller.session, caller.execution, None))
-            return _act(self._sessions, action)
-        entry = _act(self._sessions, partial(self._outbox_entry, name, value, id))
-        self._sessions.enqueue(connection, entry)
+            return _act(self._opener, action)
+        entry = _act(self._opener, partial(self._outbox_entry, name, value, id))
+        self._opener.enqueue(connection, entry)
         return True
 
     @context.tracked
@@ -397,27 +397,39 @@ class Job(Generic[Result]):
             action = partial(self._deliver, name, value, id)
             if (caller := self._own_scope()) and caller.execution.endings:
                 return await caller.session.run_async(action(caller.session, caller.execution, None))
-            return await _act_async(self._sessions, action)
-        entry = await _act_async(self._sessions, partial(self._outbox_entry, name, value, id))
-        session = await self._sessions.get_async()
+            return await _act_async(self._opener, action)
+        entry = await _act_async(self._opener, partial(self._outbox_entry, name, value, id))
+        session = await self._opener.get_async()
         await session.handle.enqueue_async(connection, entry)
         return True
 
     def _deliver(
-        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, turn: Turn | None
+        self,
+        name: str,
+        value: Any,
+        event_id: Any,
+        session: Session,
+        execution: Execution | None,
+        open_call: OpenCall | None,
     ) -> Steps[bool]:
         event = messages.new_event(session.ctx, name, value, event_id)
         action = Action()
-        if execution is not None and turn is not None:
-            action = RecordedAction(execution, turn, "deliver", self._name, event, value_type=type(value))
+        if execution is not None and open_call is not None:
+            action = RecordedAction(execution, open_call, "deliver", self._name, event, value_type=type(value))
         return (yield from action.run(self._apply(partial(_deliver, event), action, session, execution)))
 
     def _outbox_entry(
-        self, name: str, value: Any, event_id: Any, session: Session, execution: Execution | None, turn: Turn | None
+        self,
+        name: str,
+        value: Any,
+        event_id: Any,
+        session: Session,
+        execution: Execution | None,
+        open_call: OpenCall | None,
     ) -> Steps[list[OutboxRow]]:
         event = messages.new_event(session.ctx, name, value, event_id)
-        if execution is not None and turn is not None:
-            action = RecordedAction(execution, turn, "deliver", self._name, event, value_type=type(value))
+        if execution is not None and open_call is not None:
+            action = RecordedAction(execution, open_call, "deliver", self._name, event, value_type=type(value))
             yield from action.before_enqueue()
         return [] if execution is not None and execution.is_dry else [messages.outbox_entry(self._name, event)]
 
@@ -466,27 +478,27 @@ class Job(Generic[Result]):
         action = partial(self._start_change, kind, change)
         if caller := self._own_scope():
             return caller.session.run(action(caller.session, caller.execution, None))
-        return _act(self._sessions, action)
+        return _act(self._opener, action)
 
     async def _change_async(self, kind: CallKind, change: _Change) -> bool:
         action = partial(self._start_change, kind, change)
         if caller := self._own_scope():
             return await caller.session.run_async(action(caller.session, caller.execution, None))
-        return await _act_async(self._sessions, action)
+        return await _act_async(self._opener, action)
 
     def _own_scope(self) -> context.JobScope | None:
         """Return the caller's scope if it is this very job, which may change itself even while it is being suspended."""
-        caller = context.acting_scope(self._sessions)
+        caller = context.acting_scope(self._opener)
         if caller is not None and (caller.execution.job.handler, caller.execution.job.op_id) == (self.handler, self.id):
             return caller
         return None
 
     def _start_change(
-        self, kind: CallKind, change: _Change, session: Session, execution: Execution | None, turn: Turn | None
+        self, kind: CallKind, change: _Change, session: Session, execution: Execution | None, open_call: OpenCall | None
     ) -> Steps[bool]:
         action = Action()
-        if execution is not None and turn is not None:
-            action = RecordedAction(execution, turn, kind, self._name)
+        if execution is not None and open_call is not None:
+            action = RecordedAction(execution, open_call, kind, self._name)
         return action.run(self._apply(change, action, session, execution))
 
     def _apply(self, change: _Change, action: Action, session: Session, execution: Execution | None) -> Steps[bool]:
@@ -508,7 +520,7 @@ class Job(Generic[Result]):
         return row
 
     def _deadline(self, timeout: Duration | None) -> float:
-        context.reject_in_call(self._sessions, "result()")
+        context.reject_in_call(self._opener, "result()")
         return math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
 
     def _time_to_wait(self, row: Row[JobRecord], deadline: float) -> float:
@@ -535,27 +547,27 @@ class Job(Generic[Result]):
         return result
 
 
-def handler_named(sessions: Sessions, name: str) -> Handler[Any, Any, Any]:
+def handler_named(opener: SessionOpener, name: str) -> Handler[Any, Any, Any]:
     """Return a declared handler. Raise `ValueError` if there is none with this name."""
-    definition = sessions.registry.handlers.get(name)
+    definition = opener.registry.handlers.get(name)
     if definition is None:
         raise ValueError(f"unknown handler {name!r}; import the module that declares it")
-    return Handler(sessions, definition.function, definition.options["stream"])
+    return Handler(opener, definition.function, definition.options["stream"])
 
 
-def job_name(sessions: Sessions, job: Any, role: str) -> JobName:
+def job_name(opener: SessionOpener, job: Any, role: str) -> JobName:
     """Return the handler and ID that identify `job`, after checking that it is a `Job` of the right app.
 
-    `sessions` stands for that app. `role` describes the argument in the `TypeError` if `job` is not a `Job`.
+    `opener` stands for that app. `role` describes the argument in the `TypeError` if `job` is not a `Job`.
     """
     if not isinstance(job, Job):
         raise TypeError(f"{role} must be a Job, not {job!r}")
-    if job._sessions is not sessions:  # noqa: SLF001 - of the same module
+    if job._opener is not opener:  # noqa: SLF001 - of the same module
         raise ValueError(f"{job!r} belongs to another app; let that job deliver an event instead")
     return job._name  # noqa: SLF001 - of the same module
 
 
-def _deliver(event: EventRecord, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
+def _deliver(event: MessageRecord, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
     def decide(reader: Reader) -> tuple[Write, bool]:
         write = messages.delivery(reader, find(reader), event)
         return write, messages.is_accepted(session.ctx, write, event)

@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
-from journal._core.jobs.model.declarations import HandlerSpec, LimitUse, Policy, declaration, limit_declaration
+from journal._core.jobs.model.declarations import CallSpec, HandlerSpec, LimitUse, declaration, limit_declaration
 from journal._core.log.schemas import Schema
 from journal._core.removal.retention import Periods
 from journal._core.requests import Context
@@ -19,11 +19,11 @@ from journal.app.signatures import Function
 from journal.values import JobInfo
 
 
-class Callee(Protocol):
+class CallDefinition(Protocol):
     """A declared effect or step. `stored` has the parameters whose values are stored."""
 
     function: Function
-    policy: Policy
+    spec: CallSpec
     stored: list[str]
     has_lookup: bool
 
@@ -66,7 +66,7 @@ class Registry(msgspec.Struct):
     """
 
     handlers: dict[str, HandlerDefinition] = {}
-    callees: dict[str, Callee] = {}
+    callees: dict[str, CallDefinition] = {}
     limits: dict[str, Limit] = {}
     job_hooks: list[Callable[[JobInfo], AbstractContextManager[Any]]] = []
     lookup_hooks: list[Callable[[], AbstractContextManager[Any]]] = []
@@ -86,13 +86,13 @@ class Registry(msgspec.Struct):
         self.handlers[name] = definition
         self.version += 1
 
-    def add_callee(self, callee: Callee) -> None:
+    def add_callee(self, callee: CallDefinition) -> None:
         """Declare an effect or step. Raise `ValueError` if its name is taken."""
         name = callee.function.name
         callee.function.check_types(callee.stored, is_final=False)
         if name in self.callees:
             raise ValueError(f"an effect or step named {name!r} is already declared; pass a unique name=")
-        self._note_users(callee.policy.limits, "calls")
+        self._note_users(callee.spec.limits, "calls")
         self.callees[name] = callee
         self.version += 1
 
@@ -134,13 +134,13 @@ class Registry(msgspec.Struct):
         """Return the effects by name, in the form in which they are saved."""
         callees = self.callees.copy().items()
         return {
-            name: EffectRow(callee.has_lookup, tuple(use.name for use in callee.policy.limits))
+            name: EffectRow(callee.has_lookup, tuple(use.name for use in callee.spec.limits))
             for name, callee in callees
-            if callee.policy.kind == "effect"
+            if callee.spec.kind == "effect"
         }
 
     def declarations(self) -> frozenset[str]:
         """Return the result of `declaration` for each effect and step, and of `limit_declaration` for each used limit."""
-        policies = [callee.policy for callee in self.callees.copy().values()]
-        functions = [declaration(each.kind, each.name, each.is_keyed, each.is_job_scoped) for each in policies]
+        specs = [callee.spec for callee in self.callees.copy().values()]
+        functions = [declaration(each.kind, each.name, each.is_keyed, each.is_job_scoped) for each in specs]
         return frozenset([*functions, *map(limit_declaration, self._limit_users.copy())])

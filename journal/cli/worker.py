@@ -42,7 +42,7 @@ def worker(
             stack.enter_context(app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency))
         except (TypeError, ValueError) as error:
             fail(str(error))
-        session = app._sessions.current()  # noqa: SLF001 - `app.journal` would wait for the database
+        session = app._opener.current()  # noqa: SLF001 - `app.journal` would wait for the database
         location = session and session.journal.path
         if as_json:
             print_json({"event": "worker_started", "journal": location})

@@ -67,7 +67,7 @@ def build_app(directory: Path) -> None:
 
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
         fulfil.submit(1, id="completed").deliver("approval", 1)
-    session = app._sessions.get()
+    session = app._opener.get()
     session.app.process = "host:1"
     session.ctx.monotonic = lambda: 0
     with contextlib.closing(app):
@@ -101,7 +101,7 @@ def retention_rows(directory: Path) -> dict[str, str]:
     charge = app.effect(name="charge", key=lambda order: order)(lambda order: order)
     app.handler("orders", name="fulfil")(lambda order: [charge(order)])
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        session = app._sessions.get()
+        session = app._opener.get()
     session.app.process = "host:1"
     session.ctx.monotonic = lambda: 0
     with contextlib.closing(app):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal._core.jobs.running.branches import Replay, Turn
+from journal._core.jobs.running.branches import OpenCall, Replay
 
 
 @pytest.fixture
@@ -17,8 +17,8 @@ def replay() -> Replay:
     return Replay(app, lambda: None)
 
 
-def start(replay: Replay, *, is_async: bool) -> Turn:
-    turn = Turn(is_main=False, is_async=is_async, can_block=True, started_at=0)
+def start(replay: Replay, *, is_async: bool) -> OpenCall:
+    turn = OpenCall(is_main=False, is_async=is_async, can_block=True, started_at=0)
     replay.start(turn)
     return turn
 

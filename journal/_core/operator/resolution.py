@@ -105,7 +105,7 @@ def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, ca
     """Replace an operator's result if a call has rejected its type, and no job can have used it."""
     calls = list(reading.read_callers(reader, "effect", state.record.key))
     # A pinned call replays the outcome that came before the operator's.
-    jobs = list(filter(None, reader.get([JOBS + row.record.job for row in calls if not row.record.pinned])))
+    jobs = list(filter(None, reader.get([JOBS + row.record.job for row in calls if not row.record.seen_outcome])))
     is_rejected_by_job = any(
         job.record.reason == "code-changed" and job.record.effect == state.record.key for job in jobs
     )

@@ -6,7 +6,7 @@ from collections.abc import Callable, Container, Iterable
 from datetime import tzinfo
 from typing import Any, Final
 
-from journal._core.jobs.limits.limits import Count, is_shared
+from journal._core.jobs.limits.limits import LimitState, is_shared
 from journal._core.jobs.model.declarations import Bounds, ScheduleSpec
 from journal._core.jobs.model.reading import first_rows, get_all
 from journal._core.jobs.queue import schedules
@@ -33,7 +33,7 @@ def limit_statuses(store: Any, workers: Iterable[WorkerRow], now: int) -> list[L
         name = keys.split_count_key(rows[0].record.count)[0]
         prefix = LIMITS + keys.count_key(name)
         bounds = declared.pop(name, None)
-        counts = [Count(row.record.count, row, bounds, now) for row in rows if row.key.startswith(prefix)]
+        counts = [LimitState(row.record.count, row, bounds, now) for row in rows if row.key.startswith(prefix)]
         if name:
             found.append(_limit_status(store, name, counts, keys.count_key(name)))
         else:  # These are functions that a `RetryAfter` holds.
@@ -45,7 +45,7 @@ def limit_statuses(store: Any, workers: Iterable[WorkerRow], now: int) -> list[L
     return sorted(found, key=lambda limit: limit.name)
 
 
-def _limit_status(store: Any, name: str, counts: list[Count], prefix: bytes | None) -> LimitStatus:
+def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes | None) -> LimitStatus:
     """Sum up the first counts of a limit. `prefix` selects all of them, unless there is only one."""
     if prefix is None or len(counts) < PAGE_RECORDS:
         lines = [count.key for count in counts if count.has_waiters]

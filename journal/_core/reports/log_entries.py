@@ -110,7 +110,7 @@ def describe(record: records.AppRecord, *, with_content: bool = False) -> dict[s
         case records.CallRecord():
             fields = _call_fields(record)
             content = {"arguments": record.arguments, "traceback": record.traceback}
-        case records.EventRecord():
+        case records.MessageRecord():
             fields = _event_fields(record)
             content = {"value": record.value}
         case records.SubmissionRecord():
@@ -170,7 +170,7 @@ def _call_fields(call: records.CallRecord) -> dict[str, Any]:
     return fields
 
 
-def _event_fields(event: records.EventRecord) -> dict[str, Any]:
+def _event_fields(event: records.MessageRecord) -> dict[str, Any]:
     fields = _job_identity(event.job) | {"wait": event.name}
     if event.id is not None:
         fields["event_id"] = event.id

@@ -24,7 +24,7 @@ from journal._runtime.threads import Wakeup
 from journal._store import TIME_MAX, Conflict, Decision, Row, Write
 from journal._support.redaction import error_text
 from journal.app.results import RESULT_STATUSES
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Services
 from journal.app.worker.slots import Ended, Slots, Task
@@ -36,7 +36,7 @@ _PAUSE_SECONDS_MIN: Final = 0.002
 """Keeps the loop from spinning while a timer is due that another worker is about to handle."""
 
 
-class _Shift:
+class WorkerState:
     """The parts of a worker that belong to one session and one version of the app's declarations."""
 
     def __init__(self, dispatcher: Dispatcher, session: Session, slots: Slots, names: Collection[str] | None) -> None:
@@ -52,7 +52,7 @@ class Dispatcher:
     """Runs jobs, until no work is due (`recover`) or in the background (`start`).
 
     Args:
-        sessions: Those of the app.
+        opener: Those of the app.
         concurrency: The number of slots.
         loop: The application's event loop for async handlers, or `None`.
         handlers: The names of the handlers to run, or `None` for all.
@@ -61,7 +61,7 @@ class Dispatcher:
 
     def __init__(
         self,
-        sessions: Sessions,
+        opener: SessionOpener,
         concurrency: int,
         loop: asyncio.AbstractEventLoop | None = None,
         *,
@@ -70,12 +70,12 @@ class Dispatcher:
     ) -> None:
         self.id = secrets.randbits(63) + 1
         self.is_background = False
-        self._sessions = sessions
+        self._opener = opener
         self._handlers = handlers
         self._shutdown_seconds = shutdown_seconds
         self._wakeup = Wakeup()
         self._slots = Slots(concurrency, loop, self._wakeup.set)
-        self._shift: _Shift | None = None
+        self._state: WorkerState | None = None
         self._endings: dict[Ended, Write | Decision] = {}
         self._batch_until = 0.0  # in monotonic seconds
         self._pid = os.getpid()
@@ -92,20 +92,20 @@ class Dispatcher:
         """Run work until none is due. Raise the first error that prevented some of it."""
         self._thread = threading.get_ident()
         self._slots.is_inline = self._slots.concurrency == 1
-        shift = self._current_shift()
+        state = self._current_state()
         with self._registered():
             try:
-                self._run_until_idle(shift)
+                self._run_until_idle(state)
             finally:
                 self._shut_down()
             if self._error is not None:
                 raise self._error
-            return self._summary(shift)
+            return self._summary(state)
 
-    def _run_until_idle(self, shift: _Shift) -> None:
+    def _run_until_idle(self, state: WorkerState) -> None:
         has_checked_all = True  # Every service is due in the first round.
         while not self._is_stopping:
-            if self._run_round(shift):
+            if self._run_round(state):
                 has_checked_all = False
             elif self._slots.tasks:
                 has_checked_all = False
@@ -114,26 +114,26 @@ class Dispatcher:
                 return
             else:
                 has_checked_all = True
-                self._make_everything_due(shift)
+                self._make_everything_due(state)
 
-    def _make_everything_due(self, shift: _Shift) -> None:
-        shift.queue.invalidate()
-        for service in shift.services:
+    def _make_everything_due(self, state: WorkerState) -> None:
+        state.queue.invalidate()
+        for service in state.services:
             if service.interval < math.inf:
                 service.due_at = -math.inf
 
-    def _summary(self, shift: _Shift) -> Recovered:
-        streams = {name: handler.stream for name, handler in shift.queue.handlers.items()}
-        cursor = Cursor(reading.finished_through(shift.session.ctx.store, streams))
+    def _summary(self, state: WorkerState) -> Recovered:
+        streams = {name: handler.stream for name, handler in state.queue.handlers.items()}
+        cursor = Cursor(reading.finished_through(state.session.ctx.store, streams))
         left = list(self._statuses.values())
         return Recovered(cursor, self._completed, left.count("waiting"), left.count("parked"))
 
     def next_due(self, *, with_ticks: bool) -> int | None:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""
-        shift = self._current_shift()
-        times = [timers.next_timer(shift.session.ctx.store) or TIME_MAX, *shift.queue.blocked.values()]
+        state = self._current_state()
+        times = [timers.next_timer(state.session.ctx.store) or TIME_MAX, *state.queue.blocked.values()]
         if with_ticks:
-            times.append(shift.duties.next_tick_at())
+            times.append(state.duties.next_tick_at())
         return None if min(times) == TIME_MAX else min(times)
 
     # In the background
@@ -141,22 +141,22 @@ class Dispatcher:
     def start(self) -> None:
         """Run work in the background until `stop` is called. If the database cannot be reached, keep trying there."""
         self.is_background = True
-        self._sessions.workers.add(self)
+        self._opener.workers.add(self)
         try:
             try:
-                shift = self._current_shift()
+                state = self._current_state()
             except JournalUnavailableError as error:
                 if not error.is_temporary:
                     raise
                 self._report(error)
             else:
                 with self._reporting():
-                    shift.duties.list_workers()
+                    state.duties.list_workers()
             context = contextvars.copy_context()
             threading.Thread(target=context.run, args=(self._serve,), name="journal-worker", daemon=True).start()
         except BaseException:  # `stop` must not wait for a thread that never started.
             self._is_stopping = True
-            self._sessions.workers.discard(self)
+            self._opener.workers.discard(self)
             raise
 
     def _serve(self) -> None:
@@ -170,32 +170,32 @@ class Dispatcher:
         while not self._is_stopping:
             self._error, seconds = None, SWEEP_SECONDS
             with self._reporting():
-                shift = self._current_shift()
-                if self._run_round(shift):
+                state = self._current_state()
+                if self._run_round(state):
                     continue
                 if self._error is None:
-                    seconds = self._seconds_until_due(shift)
+                    seconds = self._seconds_until_due(state)
             self._wakeup.wait(seconds)
 
-    def _seconds_until_due(self, shift: _Shift) -> float:
-        seconds = (shift.duties.next_at() - shift.session.ctx.now()) / 1e9
+    def _seconds_until_due(self, state: WorkerState) -> float:
+        seconds = (state.duties.next_at() - state.session.ctx.now()) / 1e9
         return min(max(seconds, _PAUSE_SECONDS_MIN), POLL_SECONDS)
 
-    def _current_shift(self) -> _Shift:
+    def _current_state(self) -> WorkerState:
         """Pick up new declarations, and continue on a new handle if a storage failure has closed the old one."""
-        shift = self._shift
-        if shift is not None and shift.session is not self._sessions.current():
+        state = self._state
+        if state is not None and state.session is not self._opener.current():
             self._collect()
             if self._is_stopping:
-                return shift
+                return state
             for ended in self._endings:  # The new handle rescues these jobs.
                 ended.task.session.executing.discard(ended.task.position)
             self._endings.clear()
-        session = self._sessions.get()
-        if shift is None or (shift.session, shift.version) != (session, session.version):
+        session = self._opener.get()
+        if state is None or (state.session, state.version) != (session, session.version):
             session.handle.check_writable()
-            shift = self._shift = _Shift(self, session, self._slots, self._handlers)
-        return shift
+            state = self._state = WorkerState(self, session, self._slots, self._handlers)
+        return state
 
     def stop(self) -> None:
         """Make each job suspend at its next call. Wait for the jobs until the shutdown timeout."""
@@ -203,13 +203,13 @@ class Dispatcher:
             return
         if self.is_on_own_loop():
             raise RuntimeError("close() would block the worker's event loop; await close_async() instead")
-        if self._thread == threading.get_ident() and self in self._sessions.workers:
+        if self._thread == threading.get_ident() and self in self._opener.workers:
             raise RuntimeError(
                 "close() would wait for recover() in its own thread; in a signal handler, raise SystemExit instead"
             )
         self._is_stopping = True
         self._wakeup.set()
-        while self in self._sessions.workers and not self._stopped.wait(SWEEP_SECONDS):
+        while self in self._opener.workers and not self._stopped.wait(SWEEP_SECONDS):
             pass
 
     def is_on_own_loop(self) -> bool:
@@ -221,27 +221,27 @@ class Dispatcher:
 
     def note_submission(self, stream: str) -> None:
         """Look for new operations in a stream at once. Any thread may call this."""
-        if shift := self._shift:
-            shift.queue.submitted(stream)
+        if state := self._state:
+            state.queue.submitted(stream)
         self._wakeup.set()
 
     def note_change(self) -> None:
         """Look for work at once, and make running jobs check their claims. Any thread may call this."""
-        if shift := self._shift:
-            shift.queue.invalidate()
+        if state := self._state:
+            state.queue.invalidate()
         for runner in self._slots.runners():
             runner.execution.confirmed_at = -math.inf
         self._wakeup.set()
 
     # One round
 
-    def _run_round(self, shift: _Shift) -> bool:
+    def _run_round(self, state: WorkerState) -> bool:
         """Do the work that is due. Return whether more may be due, so that the caller should not sleep."""
         self._collect()
-        has_progressed = self._run_services(shift)
+        has_progressed = self._run_services(state)
         self._wait_for_short_jobs()
         with self._reporting():
-            has_progressed |= self._commit_and_claim(shift, 0 if self._is_stopping else self._slots.free())
+            has_progressed |= self._commit_and_claim(state, 0 if self._is_stopping else self._slots.free())
         self._slots.start()
         return has_progressed
 
@@ -256,9 +256,9 @@ class Dispatcher:
             self._wakeup.wait(remaining)
             self._collect()
 
-    def _run_services(self, shift: _Shift) -> bool:
+    def _run_services(self, state: WorkerState) -> bool:
         has_progressed, now = False, time.monotonic()
-        for service in shift.services:
+        for service in state.services:
             if now >= service.due_at and not self._is_stopping:
                 service.due_at = now + SWEEP_SECONDS  # after an error
                 try:
@@ -273,7 +273,7 @@ class Dispatcher:
     def _collect(self) -> None:
         for ended in self._slots.collect():
             session, runner = ended.task.session, ended.task.runner
-            is_current = self._shift is not None and session is self._shift.session
+            is_current = self._state is not None and session is self._state.session
             if is_current and runner is not None and ended.ending is not None:
                 self._endings[ended] = end_quickly(runner.execution.claim, ended.ending, session.ctx.now())
             else:
@@ -283,17 +283,17 @@ class Dispatcher:
                 if not self.is_background:  # The same work would be due again at once.
                     self._is_stopping = True
 
-    def _commit_and_claim(self, shift: _Shift, free: int) -> bool:
+    def _commit_and_claim(self, state: WorkerState, free: int) -> bool:
         """Record how the ended jobs have ended, and claim jobs for the free slots in the same commit."""
-        session, slots, endings = shift.session, self._slots, list(self._endings.items())
-        steps = shift.queue.claim(
+        session, slots, endings = state.session, self._slots, list(self._endings.items())
+        steps = state.queue.claim(
             free, [write for _, write in endings], is_busy=bool(slots.tasks), has_suspect=slots.has_suspect()
         )
         started = time.monotonic()
         with session.claim_lock:
             outcome = session.run(steps)
             for claim in outcome.claims:
-                runner = Runner(self._sessions, session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
+                runner = Runner(self._opener, session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
                 work = runner.run_async if runner.is_async else runner.run
                 slots.add(Task(session, claim.row.position, work, runner.is_async, runner))
         if outcome.claims:
@@ -326,8 +326,8 @@ class Dispatcher:
             job = row.record
             if not isinstance(job, JobRecord):
                 continue
-            if job.status in RESULT_STATUSES and self._shift is not None:
-                self._shift.session.waiters.notify((job.handler, job.op_id))
+            if job.status in RESULT_STATUSES and self._state is not None:
+                self._state.session.waiters.notify((job.handler, job.op_id))
             if not self.is_background:
                 self._count(job)
 
@@ -344,41 +344,41 @@ class Dispatcher:
     @contextlib.contextmanager
     def _registered(self) -> Iterator[None]:
         """Make `stop` wait for the end of the `with` block."""
-        self._sessions.workers.add(self)
+        self._opener.workers.add(self)
         try:
             yield
         finally:
             for task in [*self._slots.tasks, *(ended.task for ended in self._endings)]:
                 task.session.executing.discard(task.position)
-            self._sessions.workers.discard(self)
+            self._opener.workers.discard(self)
             self._stopped.set()
 
     def _shut_down(self) -> None:
         self._is_stopping = True
-        if (shift := self._shift) is None:
+        if (state := self._state) is None:
             return
         deadline = time.monotonic() + self._shutdown_seconds
         with self._reporting():
-            shift.duties.unlist()
+            state.duties.unlist()
         self._release([task for task in self._slots.tasks if not task.started_at])
-        self._commit_endings(shift)
+        self._commit_endings(state)
         while self._slots.tasks and (remaining := deadline - time.monotonic()) > 0:
             self._wakeup.wait(min(remaining, SWEEP_SECONDS))
-            self._commit_endings(shift)
+            self._commit_endings(state)
         # The remaining jobs can start nothing more. Release them, so that the exit does not count as a death.
         self._release(self._slots.tasks)
-        self._commit_endings(shift)
+        self._commit_endings(state)
 
     def _release(self, tasks: list[Task]) -> None:
         for task in tasks:
             if task.runner is not None:
                 self._slots.abandon(task, release(task.runner.execution.job))
 
-    def _commit_endings(self, shift: _Shift) -> None:
+    def _commit_endings(self, state: WorkerState) -> None:
         self._collect()
         with self._reporting():
             while self._endings:
-                self._commit_and_claim(shift, 0)
+                self._commit_and_claim(state, 0)
 
     @contextlib.contextmanager
     def _reporting(self) -> Iterator[None]:
@@ -391,9 +391,9 @@ class Dispatcher:
     def _report(self, error: BaseException, service: str | None = None) -> None:
         self._error = self._error or error
         # The queue may have dropped jobs, and surveys only if the log has grown. A corrupt record would just fail again.
-        if self._shift is not None and not isinstance(error, CorruptRecordError):
-            self._shift.queue.invalidate()
+        if self._state is not None and not isinstance(error, CorruptRecordError):
+            self._state.queue.invalidate()
         if self.is_background:
-            redact = self._shift.session.ctx.redact if self._shift else None
-            log = self._shift.session.handle.log if self._shift else self._sessions.new_log()
+            redact = self._state.session.ctx.redact if self._state else None
+            log = self._state.session.handle.log if self._state else self._opener.new_log()
             log.emit("error", "worker_failed", service=service, error=error_text(error, redact))

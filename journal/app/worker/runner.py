@@ -22,7 +22,7 @@ from journal._support.marks import mark_misuse
 from journal._support.redaction import error_text, traceback_text
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.app.context import JobScope, enter_job
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.app.tasks import Task, application_function, describe_task
 
 _STUCK_SECONDS: Final = 5
@@ -38,7 +38,7 @@ class Runner:
 
     def __init__(
         self,
-        sessions: Sessions,
+        opener: SessionOpener,
         session: Session,
         claim: Claim,
         is_stopping: Callable[[], bool],
@@ -47,7 +47,7 @@ class Runner:
         is_inline: bool = False,
     ) -> None:
         self.ending: Ending | None = None
-        self._sessions = sessions
+        self._opener = opener
         self._session = session
         self._claim = claim
         self._is_stopping = is_stopping
@@ -63,7 +63,7 @@ class Runner:
         handler = session.app.handlers[row.record.handler]
         self.execution = Execution(session.app, handler, row, self._is_stopping, is_dry=self._is_dry)
         self.execution.on_suspend = self._note_suspension
-        self._scope = JobScope(self._sessions, session, self.execution, os.getpid(), on_late_call=self._note_late_call)
+        self._scope = JobScope(self._opener, session, self.execution, os.getpid(), on_late_call=self._note_late_call)
         self._is_repeat = is_repeat
         self._result: bytes | None = None
         self._suspended_at: float | None = None
@@ -109,9 +109,9 @@ class Runner:
                     execution.has_returned = True
                     await asyncio.sleep(0)  # Let cancelled calls end, and new tasks reach their first call.
                     if self._has_more_to_check() or self._scope.all_tasks.sleeps():
-                        turn = self._scope.new_turn(is_async=True)
+                        open_call = self._scope.new_turn(is_async=True)
                         with self._scope.all_tasks.calling():
-                            await session.run_async(execution.conclude(turn, saves_notes=self._will_repeat()))
+                            await session.run_async(execution.conclude(open_call, saves_notes=self._will_repeat()))
                     self._keep(value)
                     self._report_sleeping_tasks()
         except GeneratorExit:

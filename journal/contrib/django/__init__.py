@@ -96,14 +96,14 @@ def submit(
     connection = connections[using]
     if connection.get_autocommit():
         return handler.submit(operation, id=id, delay=delay)
-    sessions = handler._sessions  # noqa: SLF001 - private to users
-    is_postgres = connection.vendor == "postgresql" and sessions.get().handle.store.is_remote
+    opener = handler._opener  # noqa: SLF001 - private to users
+    is_postgres = connection.vendor == "postgresql" and opener.get().handle.store.is_remote
     if is_postgres and settings.JOURNAL.get("OUTBOX", True):
         return handler.submit(operation, id=id, delay=delay, connection=connection)
     job = handler.job(id)
     if _is_taken(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
         return handler.submit(operation, id=id, delay=delay)
-    apply_on_commit(sessions, connection, handler._entries_for([(id, operation)], delay))  # noqa: SLF001 - private to users
+    apply_on_commit(opener, connection, handler._entries_for([(id, operation)], delay))  # noqa: SLF001 - private to users
     return job
 
 

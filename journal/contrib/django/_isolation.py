@@ -12,7 +12,7 @@ from typing import Any, Final
 from journal import App
 from journal._format.records import OutboxRow
 from journal._runtime.handle import is_postgres_url
-from journal.app.session import Session, Sessions
+from journal.app.session import Session, SessionOpener
 from journal.contrib.django._commits import apply_on_commit
 
 
@@ -34,13 +34,13 @@ class ProjectApp(App):
         super().__init__(location, **options)
         self._real = self._location, self._concurrency, self._options
         self._switch_lock = threading.RLock()
-        self._sessions = _ProjectSessions(self, has_outbox=is_postgres_url(location))
+        self._opener = _ProjectSessions(self, has_outbox=is_postgres_url(location))
 
     def _follow_tests(self) -> None:
         if self._needs_switch():
             with self._switch_lock:
                 if self._needs_switch():
-                    self._sessions.close()
+                    self._opener.close()
                     self._configure(*(self._real if self._location is _TEMPORARY else (_TEMPORARY, 1, self._options)))
                     _empty_after_each_test(self)
                     if self._location is _TEMPORARY:
@@ -54,7 +54,7 @@ class ProjectApp(App):
             self.close()
 
 
-class _ProjectSessions(Sessions):
+class _ProjectSessions(SessionOpener):
     def __init__(self, app: ProjectApp, *, has_outbox: bool) -> None:
         super().__init__(app._registry, app._open, app._new_log)  # noqa: SLF001 - of the same module
         self._follow_tests = app._follow_tests  # noqa: SLF001 - of the same module

@@ -193,7 +193,7 @@ def _run(job: JobInfo) -> Any:
         if isinstance(outcome, dict) and _RAISED in outcome:
             outcome = {_RAISED: None, "value": outcome}
     except (Exception, SystemExit) as error:  # noqa: BLE001 - recorded
-        session = get_app()._sessions.get()  # noqa: SLF001 - private to users
+        session = get_app()._opener.get()  # noqa: SLF001 - private to users
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         outcome = {_RAISED: {"exception_class_path": path, "traceback": traceback_text(error, session.ctx.redact)}}
         session.call_error_hooks(error, job)

@@ -169,7 +169,7 @@ def _stop_if_unknown(app: App, key: Key, error: Exception) -> None:
     """
     if isinstance(error, GraphBubbleUp):
         return
-    handle = app._sessions.get().handle  # noqa: SLF001 - private to users
+    handle = app._opener.get().handle  # noqa: SLF001 - private to users
     if ledger.is_open(handle.read(lambda reader: ledger.read_effect(reader, encode_key(key)))):
         advice = "resume the graph to repeat the call under the same key"
         raise _outcomes.EffectUnresolvedError(key, "run-failed", app.journal.record(key), advice=advice) from error

@@ -71,7 +71,7 @@ class Backend(durable_exec.JournalCallableOperationBackend[Any]):
 
     def runs(self) -> Runs:
         """Return the agent's runs in the current execution."""
-        scope = require_job(self._app._sessions, "run")  # noqa: SLF001 - private to users
+        scope = require_job(self._app._opener, "run")  # noqa: SLF001 - private to users
         if scope.execution not in self._runs:
             self._runs[scope.execution] = Runs(self._name, info_of(scope.execution.claim), scope.main)
         return self._runs[scope.execution]

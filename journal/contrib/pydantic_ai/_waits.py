@@ -101,7 +101,7 @@ async def fail_external_event(app: App, token: str, reason: str) -> bool:
 
 async def _deliver(app: App, token: str, answer: dict[str, Any]) -> bool:
     name, job_id, wait = _parse(token)
-    handler = handler_named(app._sessions, name)  # noqa: SLF001 - private to users
+    handler = handler_named(app._opener, name)  # noqa: SLF001 - private to users
     return await handler.job(job_id).deliver_async(wait, answer)
 
 

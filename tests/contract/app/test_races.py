@@ -34,7 +34,7 @@ def app(path: Path, clock: ManualClock) -> Iterator[App]:
 def other_process(app: App) -> App:
     """Return an app without declarations that uses the same journal. One process cannot open a journal twice."""
     journal, other = app.journal, App(":memory:")
-    other._sessions._open_journal = lambda: journal
+    other._opener._open_journal = lambda: journal
     return other
 
 

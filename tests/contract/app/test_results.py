@@ -39,7 +39,7 @@ def test_timeout_of_a_held_job_names_the_cause(service: Service) -> None:
 
 async def start_waiting(app: App, job: Any, count: int) -> list[asyncio.Task[Any]]:
     """Start tasks that wait for a result, and return once each has read the job."""
-    waiters, seen = app._sessions.get().waiters, set()
+    waiters, seen = app._opener.get().waiters, set()
     poll = waiters.poll
 
     def record(*arguments: Any) -> None:

@@ -86,7 +86,7 @@ class Shop:
     def expire(self, after: float = 0) -> None:
         """Delete what has expired and do nothing else, as another worker could at any moment."""
         self.clock.advance(after)
-        session = self.app._sessions.get()
+        session = self.app._opener.get()
         registry = session.registry
         assert registry.periods is not None
         passes = retention.Retention(
@@ -119,7 +119,7 @@ def open_shop(path: Any) -> Iterator[OpenShop]:
     def open_one(location: Any = path, **options: Any) -> Shop:
         shop = Shop(location, clock, **options)
         if isinstance(path, Path) and shops and "state" not in options:
-            shop.app._sessions._open_journal = lambda: shops[0].app.journal
+            shop.app._opener._open_journal = lambda: shops[0].app.journal
         shops.append(shop)
         return shop
 

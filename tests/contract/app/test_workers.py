@@ -35,7 +35,7 @@ def test_workers_share_jobs_and_run_timers(service: Service) -> None:
 
 
 def wait_until_stopping(app: App) -> None:
-    (worker,) = app._sessions.workers
+    (worker,) = app._opener.workers
     wait_until(lambda: vars(worker)["_is_stopping"])
 
 

@@ -13,7 +13,7 @@ from journal._core.jobs.model import topics
 from journal._core.jobs.queue import intake, schedules
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.running import calls, waits
-from journal._core.jobs.running.calls import JobCall
+from journal._core.jobs.running.calls import EffectInJob
 from journal._core.jobs.services import timers
 from journal._core.log import append
 from journal._core.reports import details
@@ -106,7 +106,7 @@ def test_effect_runs_if_the_restore_is_confirmed_during_its_call(
     job = app.handler(name="remind")(lambda _: mail()).submit(1, id="a")
     app.journal.backup(tmp_path / "backup")
     with app.override(tmp_path / "backup"):
-        races.before(calls.JobCall, "_after_probe", app.journal.confirm_restored)
+        races.before(calls.EffectInJob, "_after_probe", app.journal.confirm_restored)
         site.recover()
 
         assert (status(job), site.done) == (COMPLETED, ["mail"])
@@ -189,7 +189,7 @@ def test_last_attempt_does_not_park_the_job_if_another_caller_has_just_succeeded
     site: Site, app: App, races: Races
 ) -> None:
     send = Stub(TimeoutError(), "sent")
-    find = Stub(lambda: races.before(JobCall, "_report_failure", lambda: charge(1)), NotPerformed())
+    find = Stub(lambda: races.before(EffectInJob, "_report_failure", lambda: charge(1)), NotPerformed())
 
     @app.effect(key=lambda order: order, idempotent=True, grace=0, retry=Retry(attempts=1))
     def charge(order: int) -> str:

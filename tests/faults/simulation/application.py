@@ -49,7 +49,7 @@ class AppProcess(Process):
         self.is_new = sim.is_deploying and self.owner % 2 == 0
         self.is_async = sim.chance(sim.async_probability)
         app = self.app = journal.App(self.location, concurrency=sim.random.choice((1, 3)))
-        app._sessions._open_journal = self._open_once
+        app._opener._open_journal = self._open_once
         self._limits = sim.flow.declare(app)
         self.functions = {name: self._declare(name) for name in EFFECTS if name != "extra" or self.is_new}
         step = app.step(name="step", retry=sim.retry, limit=self._limits.get("step"), exclude=["progress"])

@@ -12,7 +12,7 @@ from journal._core.effects import protocol as effects
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.changes import endings
 from journal._core.jobs.limits import permits
-from journal._core.jobs.limits.limits import Count, Counts
+from journal._core.jobs.limits.limits import LimitState, LimitStates
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.running import history
@@ -141,8 +141,8 @@ JOB_BUGS: Final = {
         Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),
     "intent is not guarded by its limits": Bug(Permit, "guards", _without_limits, "exceeded|not counted", _LIMITED),
-    "limit has no bound": Bug(Count, "room", lambda *_: 1, "exceeded", _LIMITED),
-    "freed slot wakes no job": Bug(Counts, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
+    "limit has no bound": Bug(LimitState, "room", lambda *_: 1, "exceeded", _LIMITED),
+    "freed slot wakes no job": Bug(LimitStates, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
     "dead owner keeps its slots": Bug(permits, "_free_slots", lambda *_: Write(), "neglect|stranded|freed", _LIMITED),
     "pause is ignored": Bug(
         Permit,

@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal._codec.keys import decode_key
-from journal._format.records import FAILED, UNCERTAIN, CallRecord, EventRecord, JobRecord, OperationRecord
+from journal._format.records import FAILED, UNCERTAIN, CallRecord, JobRecord, MessageRecord, OperationRecord
 from journal._store import Row
 from tests.faults.simulation.application import EFFECTS, WAITS, AppProcess, Progress, effect_key
 from tests.faults.simulation.audit import SETTLED, current_entry, is_open
@@ -164,11 +164,11 @@ class JobSimulation(Simulation):
     def is_finished(self, order: str) -> bool:
         return (job := self.job(order)) is not None and job.status in FINISHED
 
-    def order_of(self, record: CallRecord | EventRecord) -> Any:
+    def order_of(self, record: CallRecord | MessageRecord) -> Any:
         return self.audit.log[int.from_bytes(record.job[:8]) - 1].record.op_id
 
     def _event(self, order: str) -> Any:
-        events = (row.record for row in self.audit.rows(EventRecord) if row.record.name == "approval")
+        events = (row.record for row in self.audit.rows(MessageRecord) if row.record.name == "approval")
         values = (event.value for event in events if self.order_of(event) == order)
         return next((msgspec.json.decode(value) if value else "expired" for value in values), None)
 
@@ -181,7 +181,7 @@ class JobSimulation(Simulation):
         if isinstance(record, JobRecord):
             self.log(f"{process} sets job {record.op_id} to {record.status} ({record.reason}) at {row.position}")
             self._check_job(process, record, self.job(record.op_id))
-        elif isinstance(record, EventRecord):
+        elif isinstance(record, MessageRecord):
             order = self.order_of(record)
             self.log(f"{process} writes the event {record.value!r} of job {order}")
             self.check(record.name != "approval" or self._event(order) is None, "event was replaced", order)
@@ -243,7 +243,7 @@ class JobSimulation(Simulation):
         """Check that an execution has called again each effect that may have happened, ever since its claim."""
         for key, row in self._effect_calls(job.op_id, claimed_at).items():
             call = row.record
-            if call.name in called or call.is_skipped or (call.first or row.position) <= job.accepted:
+            if call.name in called or call.is_skipped or (call.first or row.position) <= job.path_accepted_at:
                 continue
             events = self.audit.events[decode_key(key)]
             ends = [claimed_at, *(event.position for event in events if event.position > claimed_at)]

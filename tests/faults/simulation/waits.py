@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 import journal
-from journal._format.records import FINISHED, CallRecord, EventRecord, JobRecord, OperationRecord
+from journal._format.records import FINISHED, CallRecord, JobRecord, MessageRecord, OperationRecord
 from journal._store import Row
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class Waits:
 
     def _delivered(self, order: str, name: str) -> dict[str, int]:
         """Return the position of each ID's value, in log order."""
-        rows = (row for row in self.sim.audit.rows(EventRecord) if row.record.name == name and row.record.id)
+        rows = (row for row in self.sim.audit.rows(MessageRecord) if row.record.name == name and row.record.id)
         return {row.record.id: row.position for row in rows if self.sim.order_of(row.record) == order}
 
     def _count_taken(self, order: str) -> int:
@@ -105,7 +105,7 @@ class Waits:
     def check_record(self, owner: int, row: Row) -> None:
         """Check a record that a process has committed."""
         sim, record = self.sim, row.record
-        if type(record) is EventRecord and record.id:
+        if type(record) is MessageRecord and record.id:
             order = sim.order_of(record)
             sim.check(record.id not in self._delivered(order, record.name), "message was stored twice", order)
         elif type(record) is CallRecord and (record.name, record.answer) == ("message", ()):

@@ -81,7 +81,7 @@ def cancellation(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) ->
         kept = {name: getattr(job, name) for name in ("owner", "worker", "counts", "permit", "is_isolated")}
         writes = [change(row, "cancel", at, claim=row.position, **kept, **fields)]
     else:
-        writes = finish(reader, row, "cancel", at, needs=(), **fields)
+        writes = finish(reader, row, "cancel", at, awaited_limits=(), **fields)
     if reader.get([WATCHED + key])[0]:
         writes += topics.wake_watchers(reader, job, at)
     # A full journal cannot be compacted past an unfinished job.

@@ -8,9 +8,9 @@ import msgspec
 
 from journal import _store as store
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
-from journal._core.jobs.limits.limits import Counts, has_just_joined
+from journal._core.jobs.limits.limits import LimitStates, has_just_joined
 from journal._core.jobs.model import reading, topics
-from journal._core.jobs.model.states import JobEvent, change, combine, fresh_budgets, supersede
+from journal._core.jobs.model.states import Transition, change, combine, fresh_budgets, supersede
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, Topic, key_of
 from journal._format.records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
@@ -28,7 +28,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
         has_used_reservations: Whether the execution made the limited call for which the job was woken.
     """
 
-    event: JobEvent
+    event: Transition
     reason: WaitReason | ParkReason | None = None
     error: str | None = None
     traceback: str | None = None
@@ -38,9 +38,9 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     wait: str | None = None
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None
-    needs: tuple[bytes, ...] = ()
+    awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
-    requires: tuple[str, ...] = ()
+    required_declarations: tuple[str, ...] = ()
     assignee: int = 0
     deaths: int = 0
     has_stalled: bool = False
@@ -76,7 +76,7 @@ def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decis
     """Act like `end_execution`, but return a plain write if possible. If that conflicts, use `end_execution`."""
     job = claim.record
     is_complete = ending.event == "complete"
-    has_reservations = job.needs and not ending.has_used_reservations
+    has_reservations = job.awaited_limits and not ending.has_used_reservations
     has_follow_up = is_complete and (job.order or not ending.is_settled)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
         return end_execution(claim, ending, at)
@@ -99,12 +99,14 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
         row, watched = reader.get([JOBS + key, WATCHED + key])
         if row is None or row.record.owner != job.owner or claim_position(row) != claim_position(claim):
             return Write()
-        counts = Counts(reader, at)
+        counts = LimitStates(reader, at)
         if not ending.has_used_reservations:
-            counts.cancel_reservations(job.needs, key)
+            counts.cancel_reservations(job.awaited_limits, key)
         counts.release(job.counts, job.owner, job.permit)
         if row.record.status == "cancelled":
-            writes = finish(reader, row, "release", at, reason=row.record.reason, actor=row.record.actor, needs=())
+            writes = finish(
+                reader, row, "release", at, reason=row.record.reason, actor=row.record.actor, awaited_limits=()
+            )
         elif ending.event == "complete":
             writes = finish(reader, row, "complete", at, is_settled=ending.is_settled, **_fields(job, ending))
             if watched:
@@ -113,7 +115,7 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
             writes = _suspend(reader, row, ending, at, counts)
         return combine([*writes, *counts.writes()])
 
-    return Decision(decide, prefetch=2 if ending.needs else 1)
+    return Decision(decide, prefetch=2 if ending.awaited_limits else 1)
 
 
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
@@ -122,21 +124,23 @@ def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
     return fields
 
 
-def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: Counts) -> list[Write]:
+def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: LimitStates) -> list[Write]:
     job = row.record
     key, fields = key_of(job), _fields(job, ending)
     if topics.has_changed(reader, key, ending.topics, ending.used_values):
         if ending.gather:
             return [change(row, ending.event, at, **fields | {"topics": ()})]
-        return [change(row, "release", at, deaths=0, needs=())]
+        return [change(row, "release", at, deaths=0, awaited_limits=())]
     state = read_effect(reader, ending.effect) if ending.effect else None
     if state and state.position > row.position and _was_resolved(state.record, ending.reason):
-        return [change(row, "release", at, needs=(), **fresh_budgets(job))]
+        return [change(row, "release", at, awaited_limits=(), **fresh_budgets(job))]
     lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
-    if not job.needs and not job.counts:  # It has nothing to give up, so a count that has waiters does not change.
+    if (
+        not job.awaited_limits and not job.counts
+    ):  # It has nothing to give up, so a count that has waiters does not change.
         lines = [key for key in lines if not has_just_joined(reader, key, ending.limited_since)]
     for count in counts.load(lines):
-        counts.add_waiter(count, ending.needs, key)
+        counts.add_waiter(count, ending.awaited_limits, key)
     return [change(row, ending.event, at, **fields), topics.watch(ending.topics)]
 
 
@@ -153,7 +157,7 @@ def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
 
 
 def finish(
-    reader: Reader, row: Row[JobRecord], event: JobEvent, at: int, *, is_settled: bool = False, **fields: Any
+    reader: Reader, row: Row[JobRecord], event: Transition, at: int, *, is_settled: bool = False, **fields: Any
 ) -> list[Write]:
     """Return the writes after which a finished job has no execution.
 

@@ -11,12 +11,12 @@ from journal._core.jobs.model.states import change, combine, notify, supersede
 from journal._core.jobs.model.topics import event_topic, read_sources
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
-from journal._format.records import FINISHED, EventRecord, JobRecord, OutboxRow
+from journal._format.records import FINISHED, JobRecord, MessageRecord, OutboxRow
 from journal._store import Decision, Reader, Row, Write
 from journal._support.sizes import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 
 
-def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> EventRecord:
+def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> MessageRecord:
     """Check the arguments of `Job.deliver`, and return their record. It has no job yet."""
     name = check_name(name, "name", KEY_BYTES_MAX)
     if event_id is not None:
@@ -25,16 +25,16 @@ def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any)
         data, _ = ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
     except ValueRejectedError as error:
         raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
-    return EventRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
+    return MessageRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
 
 
-def deliver(ctx: Context, find: reading.Find, event: EventRecord) -> Steps[bool]:
+def deliver(ctx: Context, find: reading.Find, event: MessageRecord) -> Steps[bool]:
     """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
     receipt = yield Decision(lambda reader, _: delivery(reader, find(reader), event))
     return is_accepted(ctx, receipt.write, event)
 
 
-def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
+def is_accepted(ctx: Context, write: Write, event: MessageRecord) -> bool:
     """Return whether the job has the value of `event` after a write from `delivery`."""
     stored = write.answer
     if not stored or not event.value:
@@ -44,13 +44,13 @@ def is_accepted(ctx: Context, write: Write, event: EventRecord) -> bool:
     return ctx.codec.fingerprint(decode_json(stored)) == ctx.codec.fingerprint(decode_json(event.value))
 
 
-def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_type: type) -> Steps[bool | None]:
+def has_value(ctx: Context, name: reading.JobName, event: MessageRecord, value_type: type) -> Steps[bool | None]:
     """Return whether a job has the value of `event`, if its stored value is read as `value_type` with its defaults.
 
     Return `None` if there is no value to compare: it has not arrived, or has expired or been erased with its job.
     """
 
-    def read(reader: Reader) -> Row[EventRecord] | None:
+    def read(reader: Reader) -> Row[MessageRecord] | None:
         (job,) = reading.find_jobs(reader, [name])
         if job is None:
             return None
@@ -66,7 +66,7 @@ def has_value(ctx: Context, name: reading.JobName, event: EventRecord, value_typ
         return False
 
 
-def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:
+def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord) -> Write:
     """Return the write that delivers a value. Its `answer` is the value that the job has under that name and ID."""
     job = row.record
     key = keys.key_of(job)
@@ -77,7 +77,7 @@ def delivery(reader: Reader, row: Row[JobRecord], event: EventRecord) -> Write:
     if job.status in FINISHED:
         return Write()
     fields = {"job": key, "value": event.value, "actor": event.actor, "note": event.note, "error": None}
-    unstored = Row(b"", 0, EventRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))
+    unstored = Row(b"", 0, MessageRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))
     writes = [supersede(earlier or unstored, event.at, **fields)]
     if event_topic(event.name) in keys.topics_of(job):
         writes.append(notify(row, event.at))
@@ -95,7 +95,7 @@ def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:
     return not job.gather or event_topic(name) not in read_sources(reader, job)
 
 
-def outbox_entry(name: reading.JobName, event: EventRecord) -> OutboxRow:
+def outbox_entry(name: reading.JobName, event: MessageRecord) -> OutboxRow:
     """Return the entry with which `Job.deliver` enqueues a value."""
     return OutboxRow(
         stream=name.stream or "",
@@ -112,5 +112,5 @@ def outbox_entry(name: reading.JobName, event: EventRecord) -> OutboxRow:
 def deliver_entry(reader: Reader, entry: OutboxRow, at: int) -> Write:
     """Return the write that delivers the value of an outbox entry. Raise `JobNotFoundError` if it has no job."""
     row = reading.find_job(reader, reading.JobName(entry.handler, entry.op_id, stream=entry.stream))
-    event = EventRecord(job=b"", name=entry.event or "", at=at, value=entry.payload, id=entry.event_id)
+    event = MessageRecord(job=b"", name=entry.event or "", at=at, value=entry.payload, id=entry.event_id)
     return delivery(reader, row, event)

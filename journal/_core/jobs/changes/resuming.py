@@ -32,7 +32,7 @@ def retry_write(row: Row[JobRecord], at: int, accept_changes: bool, actor: str |
         return Write()
     fields = fresh_budgets(row.record)
     if accept_changes and row.record.reason == "diverged":
-        fields["accepted"] = row.position
+        fields["path_accepted_at"] = row.position
     return change(row, "retry", at, actor=actor, note=note, **fields)
 
 
@@ -50,10 +50,11 @@ def is_repeated_by_job(blocked: Iterable[Row[JobRecord]], calls: Iterable[CallRe
     """Return whether a job will run an effect again once an operator resolves the effect as `NotPerformed`.
 
     `blocked` has the jobs that the effect blocks, and `calls` the effect's calls. A job that already continued past the
-    old outcome (`CallRecord.pinned`) replays that outcome instead, unless it is parked because the call's key changed.
+    old outcome (`CallRecord.seen_outcome`) replays that outcome instead, unless it is parked because the call's key
+    has changed.
     """
     reasons = {key_of(row.record): row.record.reason for row in blocked}
-    return any(call.job in reasons and (not call.pinned or reasons[call.job] == "conflict") for call in calls)
+    return any(call.job in reasons and (not call.seen_outcome or reasons[call.job] == "conflict") for call in calls)
 
 
 def is_resend_due(call: CallRecord, state: Row[EffectEntry] | None) -> bool:

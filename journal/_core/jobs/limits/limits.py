@@ -75,7 +75,7 @@ def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
     return bool(list(checked(reader.scan(start, end, 1))))
 
 
-class Count:
+class LimitState:
     """A working copy of one count at the time `now`."""
 
     def __init__(self, key: bytes, row: Row[LimitRecord] | None, bounds: Bounds | None, now: int) -> None:
@@ -186,7 +186,7 @@ class Count:
         return max(times) or None
 
 
-class Counts:
+class LimitStates:
     """The counts that one `Decision` reads and changes. Call `writes` last.
 
     A count follows the bounds in `declared`. If its limit is not there, it keeps those that it was last used with.
@@ -196,10 +196,10 @@ class Counts:
         self._reader = reader
         self._now = now
         self._declared = declared or {}
-        self._counts: dict[bytes, Count] = {}
+        self._counts: dict[bytes, LimitState] = {}
         self._jobs: dict[bytes, Write] = {}
 
-    def load(self, wanted: Iterable[bytes]) -> list[Count]:
+    def load(self, wanted: Iterable[bytes]) -> list[LimitState]:
         """Return some counts. Those that were not used before are read together."""
         wanted = list(wanted)
         self.add(get_all(self._reader, [LIMITS + key for key in wanted if key not in self._counts]))
@@ -210,9 +210,9 @@ class Counts:
         for row_key, row in rows.items():
             key = row_key[1:]
             bounds = self._declared.get(keys.split_count_key(key)[0])
-            self._counts[key] = Count(key, row, bounds, self._now)
+            self._counts[key] = LimitState(key, row, bounds, self._now)
 
-    def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> Count | None:
+    def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> LimitState | None:
         """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""
         for count in self.load(wanted):
             if count.room(job) <= 0:
@@ -221,14 +221,14 @@ class Counts:
                 return count
         return None
 
-    def _has_earlier_waiter(self, count: Count, rank: bytes) -> bool:
+    def _has_earlier_waiter(self, count: LimitState, rank: bytes) -> bool:
         rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
         return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
 
-    def add_waiter(self, count: Count, needs: tuple[bytes, ...], job: bytes) -> None:
+    def add_waiter(self, count: LimitState, awaited_limits: tuple[bytes, ...], job: bytes) -> None:
         """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""
         count.has_new_waiter = True
-        later = needs[needs.index(count.key) :] if count.key in needs else (count.key,)
+        later = awaited_limits[awaited_limits.index(count.key) :] if count.key in awaited_limits else (count.key,)
         for other in self.load(later):
             other.reservations.pop(job, None)
 
@@ -245,14 +245,14 @@ class Counts:
         for count in self.load(wanted):
             count.reservations.pop(job, None)
 
-    def wake_waiters(self, count: Count) -> None:
+    def wake_waiters(self, count: LimitState) -> None:
         """Wake the first jobs in line, as far as there is room."""
         if not count.has_waiters or count.room() <= 0:
             return
         limit = int(min(count.room(), PAGE_RECORDS)) + _EXTRA_WAITERS
         prefix = keys.waiters_prefix(Topic.LIMIT + count.key)
         rows = first_rows(self._reader, prefix, limit)
-        self.load(key for row in rows for key in row.record.needs)
+        self.load(key for row in rows for key in row.record.awaited_limits)
         pauses = get_all(self._reader, [keys.pause_key("handler", row.record.handler) for row in rows])
         for row in rows:
             if count.room() <= 0:
@@ -269,19 +269,19 @@ class Counts:
         else:
             count.has_waiters = bool(first_rows(self._reader, prefix, 1, rows[-1].key + b"\x00"))
 
-    def _grant(self, count: Count, row: Row[JobRecord]) -> Write:
+    def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:
         """Wake the first job in line for `count`, or move it to the line of another count that it needs."""
         job = keys.key_of(row.record)
-        needs = row.record.needs or (count.key,)
-        others = [key for key in needs if key != count.key]
+        awaited_limits = row.record.awaited_limits or (count.key,)
+        others = [key for key in awaited_limits if key != count.key]
         blocker = self.find_blocker(others, job, row.key[keys.TOPIC_PREFIX_BYTES :])
-        for needed in self.load(needs):
+        for needed in self.load(awaited_limits):
             if needed is blocker:
                 break
             needed.reserve(job)
         if blocker is None:
-            return change(row, "wake", self._now, needs=needs)
-        self.add_waiter(blocker, needs, job)
+            return change(row, "wake", self._now, awaited_limits=awaited_limits)
+        self.add_waiter(blocker, awaited_limits, job)
         topics = [topic for topic in row.record.topics if topic != Topic.LIMIT + count.key]
         return supersede(row, self._now, topics=(*topics, Topic.LIMIT + blocker.key))
 
@@ -293,7 +293,7 @@ class Counts:
 
 def check_counts(app: AppContext, wanted: list[bytes], now: int, reader: Reader, _: object) -> Write:
     """Return the write that wakes the waiters of some counts, as far as the app's bounds allow."""
-    counts = Counts(reader, now, app.limits)
+    counts = LimitStates(reader, now, app.limits)
     for count in counts.load(wanted):
         counts.wake_waiters(count)
     return combine(counts.writes())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from journal import _store as store
-from journal._core.jobs.limits.limits import Counts
+from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model.reading import find_handler
 from journal._core.jobs.model.states import combine
 from journal._core.requests import Context, Steps
@@ -46,7 +46,7 @@ def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
         prefix = keys.LIMITS + keys.count_key(limit)
         rows = store.scan_valid(reader, prefix, store.prefix_end(prefix))
         wanted += [row.record.count for row in rows if row.record.held_until > now]
-    counts = Counts(reader, now)
+    counts = LimitStates(reader, now)
     held = [count for count in counts.load(wanted) if count.held_until]
     if not held:
         return []

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from journal._core.jobs.limits.limits import Counts, counts_for, has_just_joined
-from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Policy
+from journal._core.jobs.limits.limits import LimitStates, counts_for, has_just_joined
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
 from journal._core.requests import Read, Steps, Suspended
@@ -51,12 +51,12 @@ class Permit:
     """
 
     def __init__(
-        self, app: AppContext, policy: Policy, arguments: Callable[[], Any], job: bytes = b"", since: int = 0
+        self, app: AppContext, spec: CallSpec, arguments: Callable[[], Any], job: bytes = b"", since: int = 0
     ) -> None:
         self.since = since
         self.was_delayed = False
         self._app = app
-        self._policy = policy
+        self._policy = spec
         self._arguments = arguments
         self._job = job
         self._counts: tuple[bytes, ...] = ()
@@ -101,7 +101,7 @@ class Permit:
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
-            counts = Counts(reader, now, app.limits)
+            counts = LimitStates(reader, now, app.limits)
             counts.add(rows)
             if blocker := counts.find_blocker(wanted, self._job, rank):
                 raise Delayed(blocker.key, blocker.retry_at(), is_reserved=self._job in blocker.reservations)
@@ -139,7 +139,7 @@ class Permit:
         app.held_permits.discard(number)
 
         def decide(reader: Reader, _: object) -> Write:
-            counts = Counts(reader, now, app.limits)
+            counts = LimitStates(reader, now, app.limits)
             counts.release(wanted, app.ctx.store.owner, number)
             return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
@@ -173,7 +173,7 @@ class Permit:
         self.was_delayed = True
 
         def decide(reader: Reader, _: object) -> Write:
-            counts = Counts(reader, now, app.limits)
+            counts = LimitStates(reader, now, app.limits)
             for count in counts.load(wanted):
                 count.held_until = max(count.held_until, until)
             return combine(counts.writes())
@@ -191,7 +191,7 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
     call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
     prefix = keys.HOLDERS + pack_u64(owner)
     held = [row.record.count for row in scan_valid(reader, prefix, prefix_end(prefix))]
-    counts = Counts(reader, app.ctx.now(), app.limits)
+    counts = LimitStates(reader, app.ctx.now(), app.limits)
     for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
         for permit in set(count.holders.get(owner, ())) - app.held_permits:
             counts.release([count.key], owner, permit)
@@ -216,7 +216,7 @@ def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:
 
 
 def _free_slots(app: AppContext, owner: int, now: int, reader: Reader, _: object) -> Write:
-    counts = Counts(reader, now, app.limits)
+    counts = LimitStates(reader, now, app.limits)
     held = counts.load(row.record.count for row in first_rows(reader, keys.HOLDERS + pack_u64(owner), PAGE_RECORDS))
     for count in held:
         count.holders.pop(owner, None)

@@ -74,7 +74,7 @@ class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
         return self.ordered_by is not None or self.priority is not None
 
 
-class Policy(msgspec.Struct, frozen=True, kw_only=True):
+class CallSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The options of an effect or step."""
 
     kind: Literal["effect", "step"]

@@ -18,9 +18,9 @@ from journal._store import (
     index_keys,
 )
 
-JobEvent = Literal["queue", "delay", "claim", "complete", "wait", "park", "release", "wake", "retry", "cancel"]
+Transition = Literal["queue", "delay", "claim", "complete", "wait", "park", "release", "wake", "retry", "cancel"]
 
-TRANSITIONS: Final[dict[JobEvent, dict[JobStatus, JobStatus]]] = {
+TRANSITIONS: Final[dict[Transition, dict[JobStatus, JobStatus]]] = {
     # A worker has seen the job but cannot run it yet.
     "queue": {"pending": "pending", "waiting": "pending", "parked": "pending"},
     "delay": {"pending": "waiting", "waiting": "waiting", "parked": "waiting"},
@@ -40,7 +40,7 @@ TRANSITIONS: Final[dict[JobEvent, dict[JobStatus, JobStatus]]] = {
 _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("due_at", "reason", "error", "traceback", "effect", "wait", "gather", "actor", "note", "worker")),
     **dict.fromkeys(("owner", "claim", "permit", "ready_at", "ready_after", "assignee"), 0),
-    **dict.fromkeys(("requires", "topics", "counts"), ()),
+    **dict.fromkeys(("required_declarations", "topics", "counts"), ()),
     "is_isolated": False,
     "divergence": None,
 }
@@ -60,7 +60,7 @@ def supersede(row: Row[Any], at: int, **fields: Any) -> Write:
     return Write(guards={keys[0]: row.position}, records=[record], rows=deleted)
 
 
-def change(row: Row[JobRecord], event: JobEvent, at: int, **fields: Any) -> Write:
+def change(row: Row[JobRecord], event: Transition, at: int, **fields: Any) -> Write:
     """Return the write that applies an event to a job. A job that becomes pending is ready, unless it has to wait."""
     job = row.record
     status = TRANSITIONS[event][job.status]

@@ -11,7 +11,7 @@ from journal._core.jobs.model.reading import get_all, read_waiters
 from journal._core.jobs.model.states import notify
 from journal._format import job_index as keys
 from journal._format.job_index import JOBS, Topic
-from journal._format.records import FINISHED, CallRecord, EventRecord, JobRecord
+from journal._format.records import FINISHED, CallRecord, JobRecord, MessageRecord
 from journal._store import WATCHED, Reader, Row, Write
 
 
@@ -20,13 +20,13 @@ class Inbox:
 
     def __init__(self, job: bytes) -> None:
         self._job = job
-        self._values: dict[str, list[Row[EventRecord]]] = {}
+        self._values: dict[str, list[Row[MessageRecord]]] = {}
         self._taken_by: dict[bytes, int] = {}
 
     def read(self, reader: Reader, name: str | None = None) -> None:
         """Read the values again: those of one name, or all."""
         prefix = keys.EVENTS + self._job if name is None else keys.events_prefix(self._job, name)
-        values: dict[str, list[Row[EventRecord]]] = {}
+        values: dict[str, list[Row[MessageRecord]]] = {}
         for row in sorted(store.checked(store.scan_all(reader, prefix)), key=attrgetter("position")):
             values.setdefault(row.record.name, []).append(row)
         self._values.update(values)
@@ -36,12 +36,12 @@ class Inbox:
         if call.kind == "wait" and not call.sources:
             self._taken_by[call.key] = call.answer[0] if call.answer else 0
 
-    def next_value(self, name: str) -> Row[EventRecord] | None:
+    def next_value(self, name: str) -> Row[MessageRecord] | None:
         """Return the first value of a name that no wait has taken or rejected."""
         used = self.used()
         return next((row for row in self._values.get(name, ()) if row.position not in used), None)
 
-    def value_at(self, name: str, position: int) -> Row[EventRecord] | None:
+    def value_at(self, name: str, position: int) -> Row[MessageRecord] | None:
         """Return the value that was delivered at a position."""
         return next((row for row in self._values.get(name, ()) if row.position == position), None)
 

@@ -360,7 +360,7 @@ class Queue:
                 choice.counts = limits.counts_for(ctx, handler.limits, handler.schema.decode(payload))
             except Exception as error:  # noqa: BLE001 - recorded
                 job.error = error_text(error, ctx.redact)
-            choice.needs_slot = bool(row.record.needs) or self._full_counts.isdisjoint(choice.counts)
+            choice.needs_slot = bool(row.record.awaited_limits) or self._full_counts.isdisjoint(choice.counts)
         now = ctx.now()
         has_waited = bool(row.position) and row.record.status == "waiting"  # Another host's clock may be ahead.
         is_delayed = row.record.is_new and row.record.not_before > now and not has_waited
@@ -424,14 +424,14 @@ class Queue:
         A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
         is, so that the usual rules choose the next one.
         """
-        counts = limits.Counts(reader, now, self._app.limits)
+        counts = limits.LimitStates(reader, now, self._app.limits)
         counts.load(key for choice in choices for key in choice.counts)
         writes, blocked, full = [], {}, set()
         for choice in choices:
             job = choice.job.row.record
             key = keys.key_of(job)
             own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
-            was_in_line = bool(job.needs) and job.needs == own_counts
+            was_in_line = bool(job.awaited_limits) and job.awaited_limits == own_counts
             since = job.limited_since if was_in_line else now
             blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
             if blocker is None and not choice.needs_slot:
@@ -441,14 +441,14 @@ class Queue:
                 for count in counts.load(choice.counts):
                     count.take(key, self._app.ctx.store.owner, permit)
                 held = tuple(count.key for count in counts.load(choice.counts) if count.bounds.concurrency)
-                served = {"needs": (), "limited_since": 0} if was_in_line else {}
+                served = {"awaited_limits": (), "limited_since": 0} if was_in_line else {}
                 writes.append(self._write(choice, now, counts=held, permit=permit, **served))
             elif limits.is_shared(blocker.key):
                 blocked[job.handler] = blocker.retry_at() or TIME_MAX
             else:
                 full.add(blocker.key)
                 counts.add_waiter(blocker, own_counts, key)
-                line = {"topics": (Topic.LIMIT + blocker.key,), "needs": own_counts, "limited_since": since}
+                line = {"topics": (Topic.LIMIT + blocker.key,), "awaited_limits": own_counts, "limited_since": since}
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
                 writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
         write = combine([*writes, *counts.writes()])

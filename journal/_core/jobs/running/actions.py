@@ -10,11 +10,11 @@ from collections.abc import Callable
 from journal._codec.keys import encode_key
 from journal._core.jobs.changes import messages
 from journal._core.jobs.model.reading import JobName
-from journal._core.jobs.running.branches import Missing, Turn, call_id, first_position
+from journal._core.jobs.running.branches import Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
-from journal._format.records import CallKind, CallRecord, EventRecord
+from journal._format.records import CallKind, CallRecord, MessageRecord
 from journal._store import Decision, Reader, Write, digest
 from journal._support.marks import mark_misuse
 from journal.errors import JobNotFoundError
@@ -52,15 +52,15 @@ class RecordedAction(Action):
     def __init__(
         self,
         execution: Execution,
-        turn: Turn,
+        open_call: OpenCall,
         kind: CallKind,
         target: JobName,
-        event: EventRecord | None = None,
+        event: MessageRecord | None = None,
         *,
         value_type: type = object,
     ) -> None:
         self._execution = execution
-        self._turn = turn
+        self._turn = open_call
         self._target = target
         self._event = event
         self._value_type = value_type
@@ -71,14 +71,14 @@ class RecordedAction(Action):
             event_id, value_hash = event.id or "", digest(event.value or b"")
         number = execution.count_use((kind, *path, event_id))
         key = encode_key((*path, event_id, number))
-        self._call = execution.new_call(turn, kind, key, "/".join(path), value_hash=value_hash)
+        self._call = execution.new_call(open_call, kind, key, "/".join(path), value_hash=value_hash)
 
     def run(self, act: Steps[bool]) -> Steps[bool]:
         """Return the recorded answer if there is one. Otherwise run `act`, and record its answer."""
         execution, call = self._execution, self._call
         yield from self._reach()
         known = execution.history.record_of(call)
-        if known is not None and known.pinned:
+        if known is not None and known.seen_outcome:
             raise mark_misuse(JobNotFoundError(self._target.handler, self._target.op_id, known.error))
         if known is not None and known.answer:
             return bool(known.answer[0])
@@ -121,15 +121,15 @@ class RecordedAction(Action):
 
     def _reach(self) -> Steps[None]:
         """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
-        execution, turn, call = self._execution, self._turn, self._call
+        execution, open_call, call = self._execution, self._turn, self._call
         yield from self._check_value()
-        yield from execution.reach(turn, call)
+        yield from execution.reach(open_call, call)
         if execution.history.record_of(call) is None and self._find_replaced():
-            yield from execution.replay.catch_up(turn)
+            yield from execution.replay.catch_up(open_call)
             if replaced := self._find_replaced():
-                missing = Missing(replaced, is_certain=turn.is_main and replaced.is_main)
+                missing = Missing(replaced, is_certain=open_call.is_main and replaced.is_main)
                 raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
-        yield from execution.take_turn(turn, call)
+        yield from execution.take_turn(open_call, call)
 
     def _check_value(self) -> Steps[None]:
         """Park the job if it has delivered another value under this ID. A new field with a default is no change."""
@@ -147,8 +147,8 @@ class RecordedAction(Action):
     def _is_checked(self, recorded: CallRecord) -> bool:
         """Return whether a replay has to make a recorded delivery in the same way."""
         execution = self._execution
-        is_accepted = first_position(execution.calls[call_id(recorded)]) <= execution.job.accepted
-        return execution.handler.on_diverged == "park" and not recorded.pinned and not is_accepted
+        is_accepted = first_position(execution.calls[call_id(recorded)]) <= execution.job.path_accepted_at
+        return execution.handler.on_diverged == "park" and not recorded.seen_outcome and not is_accepted
 
     def _find_replaced(self) -> CallRecord | None:
         """Return a recorded delivery to the same job and name that the execution has not reached."""

@@ -7,52 +7,56 @@ from functools import partial
 
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
-from journal._core.jobs.model.declarations import POLL_SECONDS, Policy
-from journal._core.jobs.running.branches import Missing, Turn, Wait
+from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
+from journal._core.jobs.running.branches import Missing, OpenCall, Wait
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Block, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
 
 
-def block(execution: Execution, turn: Turn, wait: Wait) -> Steps[None]:
+def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
     """Return when `wait` may be over, or raise `Suspended`. Call `Replay.unblock` once it is over."""
     replay = execution.replay
-    replay.block(turn, wait)
-    turn.may_continue = False
+    replay.block(open_call, wait)
+    open_call.may_continue = False
     head = -1
-    while not turn.may_continue:
+    while not open_call.may_continue:
         execution.check()
-        if _should_suspend(execution, turn):
+        if _should_suspend(execution, open_call):
             raise _suspend(execution)
-        if replay.is_poller(turn):
-            yield Block(turn, POLL_SECONDS)
+        if replay.is_poller(open_call):
+            yield Block(open_call, POLL_SECONDS)
             head = yield from _poll(execution, head)
         else:
-            yield Block(turn)
+            yield Block(open_call)
 
 
-def block_delayed(execution: Execution, turn: Turn, policy: Policy, permit: Permit, delayed: Delayed) -> Steps[None]:
+def block_delayed(
+    execution: Execution, open_call: OpenCall, spec: CallSpec, permit: Permit, delayed: Delayed
+) -> Steps[None]:
     """Act like `block` for a call that a limit or a pause has delayed."""
     permit.was_delayed = True
     if delayed.is_reserved and (delayed.retry_at or math.inf) <= execution.ctx.now():
         return  # While the commit waited, calls with later times used the room. There is room again by now.
     if delayed.count is None:
-        wait = Wait(reason="paused", name=policy.name, topics=(Topic.RESUMPTION + policy.name.encode(),))
+        wait = Wait(reason="paused", name=spec.name, topics=(Topic.RESUMPTION + spec.name.encode(),))
     else:
         topic = Topic.LIMIT + delayed.count
-        name = delayed.limit_name() or policy.name
-        wait = Wait(reason="limit", name=name, topics=(topic,), needs=permit.counts(), limited_since=permit.since)
-    yield from block(execution, turn, wait)
+        name = delayed.limit_name() or spec.name
+        wait = Wait(
+            reason="limit", name=name, topics=(topic,), awaited_limits=permit.counts(), limited_since=permit.since
+        )
+    yield from block(execution, open_call, wait)
 
 
-def _should_suspend(execution: Execution, turn: Turn) -> bool:
+def _should_suspend(execution: Execution, open_call: OpenCall) -> bool:
     replay = execution.replay
-    if not turn.can_block or (execution.is_dry and not replay.unreached):
+    if not open_call.can_block or (execution.is_dry and not replay.unreached):
         return True
     if execution.has_returned and not execution.has_unfinished_work():  # The remaining waits are dropped.
         return False
-    return replay.is_poller(turn) and replay.is_idle(turn)
+    return replay.is_poller(open_call) and replay.is_idle(open_call)
 
 
 def _suspend(execution: Execution) -> Suspended:
@@ -65,14 +69,14 @@ def _suspend(execution: Execution) -> Suspended:
         return Suspended()
     shown = next((wait for wait in waits if wait.reason != "sleep"), waits[0])
     limited = [wait for wait in waits if wait.reason == "limit"]
-    needs = {wait.needs for wait in limited}
+    awaited_limits = {wait.awaited_limits for wait in limited}
     return execution.wait(
         shown.reason,
         wait=shown.name,
         due_at=waits[0].due_at,
         topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
         gather=shown.gather if len(waits) == 1 else None,
-        needs=needs.pop() if len(needs) == 1 else (),
+        awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
         limited_since=min((wait.limited_since for wait in limited), default=0),
     )
 
@@ -85,15 +89,15 @@ def _poll(execution: Execution, last_head: int) -> Steps[int]:
         wanted = [topic for wait in waits.values() for topic in wait.topics]
         head, ready = yield Read(partial(_read_changes, execution, wanted, last_head), basis=set())
     now, retried = execution.ctx.now(), set()
-    for turn, wait in waits.items():
+    for open_call, wait in waits.items():
         if wait.reason in ("limit", "paused"):  # The first in line tries again, and the next follows if that works.
             is_over = wait.topics not in retried
             retried.add(wait.topics)
         else:
             is_over = not ready.isdisjoint(wait.topics) or (wait.due_at is not None and wait.due_at <= now)
         if is_over:
-            turn.may_continue = True
-            turn.wake()
+            open_call.may_continue = True
+            open_call.wake()
     return head
 
 

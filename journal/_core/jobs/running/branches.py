@@ -47,11 +47,11 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True):
     due_at: int | None = None
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None
-    needs: tuple[bytes, ...] = ()
+    awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
 
 
-class Turn(Sleeper, kw_only=True):
+class OpenCall(Sleeper, kw_only=True):
     """One call in progress, from the moment when the handler makes it until it returns there.
 
     Attributes:
@@ -113,30 +113,30 @@ class Replay:
         self.patched_waits: dict[CallId, CallId] = {}
         self.skippable: dict[CallId, Row[CallRecord]] = {}
         self.outcomes: dict[CallId, int] = {}
-        self.turns: set[Turn] = set()
-        self.blocked: dict[Turn, Wait] = {}
+        self.turns: set[OpenCall] = set()
+        self.blocked: dict[OpenCall, Wait] = {}
         self.may_call: Callable[[], bool] = lambda: True
         self.is_sleeping: Callable[[], bool] = lambda: False
         self._timers_end_at: float | None = None
         self._now = app.ctx.monotonic
         self._lock = app.new_lock()
         self._check = check
-        self._line: list[tuple[Rank, int, Turn]] = []
+        self._line: list[tuple[Rank, int, OpenCall]] = []
         self._arrivals = itertools.count()
-        self._returning: Turn | None = None
-        self._held_back: set[Turn] = set()
+        self._returning: OpenCall | None = None
+        self._held_back: set[OpenCall] = set()
 
-    def start(self, turn: Turn) -> None:
+    def start(self, open_call: OpenCall) -> None:
         """Note that the handler has made a call."""
-        self.turns.add(turn)
+        self.turns.add(open_call)
 
-    def end(self, turn: Turn) -> None:
+    def end(self, open_call: OpenCall) -> None:
         """Note that a call has returned to the handler, or has raised there."""
         with self._lock:
-            self.turns.discard(turn)
-            self.blocked.pop(turn, None)
+            self.turns.discard(open_call)
+            self.blocked.pop(open_call, None)
             self.progress_at = self._now()
-            self.give_way(turn)
+            self.give_way(open_call)
             self._wake_poller()
 
     def reach(self, call: CallId) -> CallRecord | None:
@@ -163,8 +163,8 @@ class Replay:
 
     def _stop_requiring(self, call: CallId) -> None:
         if self.required.pop(call, None) and not self.required:
-            for turn in self._held_back:
-                turn.wake()
+            for open_call in self._held_back:
+                open_call.wake()
 
     def bypassed_wait(self) -> CallRecord | None:
         """Return one of the `patched_waits` that the handler's own thread or task made, and has not made again."""
@@ -174,63 +174,63 @@ class Replay:
 
     def wake_all(self) -> None:
         """Make every call in progress check whether the execution is ending."""
-        for turn in self.turns.copy():
-            turn.wake()
+        for open_call in self.turns.copy():
+            open_call.wake()
 
     def rank_of(self, call: CallId) -> Rank:
         """Return the rank of a call for `take_turn`."""
         position = self.outcomes.get(call)
         return UNRECORDED if position is None else (position,)
 
-    def take_turn(self, turn: Turn, rank: Rank) -> Steps[None]:
+    def take_turn(self, open_call: OpenCall, rank: Rank) -> Steps[None]:
         """Wait for the calls in progress that have a lower rank.
 
         Unless the rank is `UNRECORDED`, all other calls then wait until this one has returned or calls `give_way`.
         """
-        if not turn.can_block or (turn.is_main and len(self.turns) == 1):
+        if not open_call.can_block or (open_call.is_main and len(self.turns) == 1):
             return
         with self._lock:
             if rank is UNRECORDED and not (self._line or self._returning or self.unreached):
                 return
-            bisect.insort(self._line, (rank, next(self._arrivals), turn))
+            bisect.insort(self._line, (rank, next(self._arrivals), open_call))
         try:
-            while not (yield from self._leave_line(turn)):
+            while not (yield from self._leave_line(open_call)):
                 self._check()
-                yield Block(turn)
+                yield Block(open_call)
         except BaseException:  # A call that was cancelled during a commit gets in line after `end`.
-            self.give_way(turn)
+            self.give_way(open_call)
             raise
 
-    def _leave_line(self, turn: Turn) -> Steps[bool]:
-        if turn.is_async and self._is_next(turn):
+    def _leave_line(self, open_call: OpenCall) -> Steps[bool]:
+        if open_call.is_async and self._is_next(open_call):
             yield LetTasksRun()  # They may react to the last outcome, by cancelling this call or making an earlier one.
         with self._lock:
-            if not self._is_next(turn):
+            if not self._is_next(open_call):
                 return False
             rank = self._line.pop(0)[0]
-            if rank is not UNRECORDED and turn in self.turns:
-                self._returning = turn
+            if rank is not UNRECORDED and open_call in self.turns:
+                self._returning = open_call
             self._wake_next()
             return True
 
-    def _is_next(self, turn: Turn) -> bool:
+    def _is_next(self, open_call: OpenCall) -> bool:
         with self._lock:
-            return self._returning is None and bool(self._line) and self._line[0][2] is turn
+            return self._returning is None and bool(self._line) and self._line[0][2] is open_call
 
-    def give_way(self, turn: Turn) -> None:
+    def give_way(self, open_call: OpenCall) -> None:
         """Let the next call go on, because this one has returned or is not about to."""
         with self._lock:
-            if self._returning is turn:
+            if self._returning is open_call:
                 self._returning = None
             elif self._line:
-                self._line = [entry for entry in self._line if entry[2] is not turn]
+                self._line = [entry for entry in self._line if entry[2] is not open_call]
             self._wake_next()
 
     def _wake_next(self) -> None:
         if self._line and self._returning is None:
             self._line[0][2].wake()
 
-    def find_missing(self, turn: Turn, patience: float) -> Steps[Missing | None]:
+    def find_missing(self, open_call: OpenCall, patience: float) -> Steps[Missing | None]:
         """Wait until every required effect is reached. If that does not happen, return one that is missing.
 
         The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
@@ -238,66 +238,70 @@ class Replay:
         """
         while (call := self._first(self.required)) is not None:
             self._check()
-            if not turn.can_block or (turn.is_main and call.is_main):
+            if not open_call.can_block or (open_call.is_main and call.is_main):
                 return Missing(call, is_certain=True)
-            if not call.is_main and self._has_stalled(turn, QUIET_SECONDS + call.age / 1e9) and self._is_stuck(turn):
+            if (
+                not call.is_main
+                and self._has_stalled(open_call, QUIET_SECONDS + call.age / 1e9)
+                and self._is_stuck(open_call)
+            ):
                 return Missing(call, is_certain=True)
-            if self._has_stalled(turn, patience + call.age / 1e9):
+            if self._has_stalled(open_call, patience + call.age / 1e9):
                 return Missing(call, is_certain=False)
-            yield from self._hold_back(turn)
+            yield from self._hold_back(open_call)
         return None
 
-    def catch_up(self, turn: Turn) -> Steps[None]:
+    def catch_up(self, open_call: OpenCall) -> Steps[None]:
         """Wait for the branches that may still reach a recorded call."""
-        while turn.can_block and (call := self._first(self.unreached)) is not None:
+        while open_call.can_block and (call := self._first(self.unreached)) is not None:
             self._check()
-            if (turn.is_main and call.is_main) or self._has_stalled(turn, QUIET_SECONDS + call.age / 1e9):
+            if (open_call.is_main and call.is_main) or self._has_stalled(open_call, QUIET_SECONDS + call.age / 1e9):
                 return
-            yield from self._hold_back(turn)
+            yield from self._hold_back(open_call)
 
-    def _hold_back(self, turn: Turn) -> Steps[None]:
+    def _hold_back(self, open_call: OpenCall) -> Steps[None]:
         with self._lock:
-            self._held_back.add(turn)
+            self._held_back.add(open_call)
         try:
-            yield Block(turn, _CHECK_SECONDS)
+            yield Block(open_call, _CHECK_SECONDS)
         finally:
             with self._lock:
-                self._held_back.discard(turn)
+                self._held_back.discard(open_call)
 
-    def _is_stuck(self, turn: Turn) -> bool:
-        """Return whether every branch is held back like `turn`, or is waiting for one that is."""
+    def _is_stuck(self, open_call: OpenCall) -> bool:
+        """Return whether every branch is held back like `open_call`, or is waiting for one that is."""
         with self._lock:
-            is_all_held_back = len(self.turns) == len(self._held_back) + (turn in self.turns)
+            is_all_held_back = len(self.turns) == len(self._held_back) + (open_call in self.turns)
         return is_all_held_back and not self.may_call()
 
-    def _has_stalled(self, turn: Turn, seconds: float) -> bool:
-        return self._now() >= max(turn.started_at, self.progress_at) + seconds
+    def _has_stalled(self, open_call: OpenCall, seconds: float) -> bool:
+        return self._now() >= max(open_call.started_at, self.progress_at) + seconds
 
     def _first(self, calls: dict[CallId, CallRecord]) -> CallRecord | None:
         with self._lock:
             return next(iter(calls.values()), None)
 
-    def block(self, turn: Turn, wait: Wait) -> None:
+    def block(self, open_call: OpenCall, wait: Wait) -> None:
         """Note that a call has to wait."""
         with self._lock:
-            if turn not in self.turns:  # Its caller was cancelled.
+            if open_call not in self.turns:  # Its caller was cancelled.
                 return
-            if turn not in self.blocked:
+            if open_call not in self.blocked:
                 self.progress_at = self._now()
-            self.blocked[turn] = wait
-            self.give_way(turn)
+            self.blocked[open_call] = wait
+            self.give_way(open_call)
 
-    def unblock(self, turn: Turn) -> None:
+    def unblock(self, open_call: OpenCall) -> None:
         """Note that a call no longer waits."""
         with self._lock:
-            if self.blocked.pop(turn, None):
+            if self.blocked.pop(open_call, None):
                 self._timers_end_at = None
                 self._wake_poller()
 
-    def is_poller(self, turn: Turn) -> bool:
+    def is_poller(self, open_call: OpenCall) -> bool:
         """Return whether a blocked call is the one that looks for changes on behalf of all."""
         with self._lock:
-            return next(iter(self.blocked), None) is turn
+            return next(iter(self.blocked), None) is open_call
 
     def _wake_poller(self) -> None:
         if self.blocked:
@@ -315,12 +319,12 @@ class Replay:
         self._timers_end_at = self._timers_end_at or now + TIMER_SECONDS
         return now < self._timers_end_at + QUIET_SECONDS
 
-    def is_idle(self, turn: Turn) -> bool:
-        """Return whether the job should be suspended now, given that `turn` is blocked."""
+    def is_idle(self, open_call: OpenCall) -> bool:
+        """Return whether the job should be suspended now, given that `open_call` is blocked."""
         if self.is_busy() or self.waits_for_timer():
             return False
         with self._lock:
             ages = [call.age / 1e9 for call in self.unreached.values() if not call.is_main]
-        if turn.is_main and len(self.turns) == 1 and not ages:
+        if open_call.is_main and len(self.turns) == 1 and not ages:
             return True
         return self._now() >= self.progress_at + QUIET_SECONDS + min(ages, default=0)

@@ -12,9 +12,9 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, running_owner
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits.permits import Delayed, Permit
-from journal._core.jobs.model.declarations import Policy
+from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
-from journal._core.jobs.running.branches import Turn, call_id, first_position
+from journal._core.jobs.running.branches import OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.jobs.running.retries import AppCall, Budget
@@ -33,33 +33,33 @@ class _Exhausted(Suspended):
     """Raised instead of starting an attempt that the effect's `retry` does not allow."""
 
 
-class JobCall(AppCall):
+class EffectInJob(AppCall):
     """A call inside a job. The handler sees only final outcomes; anything else suspends the job."""
 
     def __init__(
         self,
         call: EffectCall,
-        policy: Policy,
+        spec: CallSpec,
         arguments: bytes,
         values: dict[str, Any],
         execution: Execution,
-        turn: Turn,
+        open_call: OpenCall,
     ) -> None:
-        permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
-        super().__init__(execution.app, call, policy, permit)
+        permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
+        super().__init__(execution.app, call, spec, permit)
         self._execution = execution
-        self._turn = turn
+        self._turn = open_call
         self._record = execution.new_call(
-            turn,
+            open_call,
             "effect",
             call.encoded_key,
-            policy.name,
-            is_keyed=policy.is_keyed,
-            is_job_scoped=policy.is_job_scoped,
+            spec.name,
+            is_keyed=spec.is_keyed,
+            is_job_scoped=spec.is_job_scoped,
             arguments=arguments,
-            has_excluded=policy.has_excluded,
+            has_excluded=spec.has_excluded,
         )
-        self._budget = Budget(execution, self._record, policy.retry)
+        self._budget = Budget(execution, self._record, spec.retry)
         self._has_run = False
         self._restore: RestoredRow | None = None
 
@@ -75,9 +75,9 @@ class JobCall(AppCall):
         state = yield from self._read_state(known, is_first)
         if not is_first and state and (reason := call.mismatch(state.record)):
             raise errors.EffectConflictError(call.key, reason, ledger.record_of(state))
-        if known and known.pinned == "failed":
+        if known and known.seen_outcome == "failed":
             raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
-        if known and known.pinned:
+        if known and known.seen_outcome:
             return self.uncertain(state)
         # A replay ignores the arguments.
         if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
@@ -88,7 +88,7 @@ class JobCall(AppCall):
         execution, record = self._execution, self._record
         known = execution.history.record_of(record)
         yield from execution.reach(self._turn, record)
-        if known is None and not self.policy.key_uses_excluded:
+        if known is None and not self.spec.key_uses_excluded:
             self._check_key_is_stable()
         if known is None or known.is_skipped:
             yield from execution.check_path(self._turn, f"start effect {self.call.key!r}", record)
@@ -109,7 +109,7 @@ class JobCall(AppCall):
         loaded = self._execution.history.results.get(call_id(self._record))
         if loaded is not None and loaded.record.phase is ACCEPTED:
             return loaded
-        if known is None and is_first and not self.policy.is_shared:
+        if known is None and is_first and not self.spec.is_shared:
             return None
         state: State | None = yield self.call.read_state()
         return state
@@ -124,7 +124,7 @@ class JobCall(AppCall):
             execution.pin(self._record, "failed", entry.error, position)
             raise errors.EffectFailedError(call.key, entry.error or "", is_final=True)
         if entry.phase is UNCERTAIN:
-            if self.policy.on_uncertain == "park":
+            if self.spec.on_uncertain == "park":
                 error = errors.EffectUncertainError(call.key, ledger.record_of(state))
                 raise execution.fail(error)
             execution.pin(self._record, "uncertain", None, position)
@@ -178,7 +178,7 @@ class JobCall(AppCall):
             return (yield from self.settle(state))
         except Delayed as delayed:
             yield from self.permit.release()
-            yield from block_delayed(execution, self._turn, self.policy, self.permit, delayed)
+            yield from block_delayed(execution, self._turn, self.spec, self.permit, delayed)
         except _Exhausted:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)
@@ -218,12 +218,12 @@ class JobCall(AppCall):
             raise execution.park("failed", cause)
         if self._budget.allows_run():
             runs = self._budget.runs()
-            raise execution.retry_call(self._record, self.policy.retry, runs, cause, effect=self.call.encoded_key)
+            raise execution.retry_call(self._record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
         return self._after_last_attempt(state, cause)
 
     def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:
         """Handle an effect without attempts left. Return the failure to present, or `None` to look the effect up."""
-        raises = self.policy.on_exhausted == "raise"
+        raises = self.spec.on_exhausted == "raise"
         if state is not None and ledger.is_open(state):
             if self.may_repeat and (raises or self.call.intent.reconcile is not None):
                 self.may_repeat = False
@@ -249,9 +249,7 @@ class JobCall(AppCall):
             case "run-failed":
                 yield from self._report_failure(**self._budget.after_failure())
                 if has_lookup:
-                    raise execution.back_off(
-                        self.policy.retry, self._budget.runs(), error.__cause__ or error, effect=key
-                    )
+                    raise execution.back_off(self.spec.retry, self._budget.runs(), error.__cause__ or error, effect=key)
             case "proof-rejected":
                 if has_lookup and self._has_run:
                     return
@@ -281,10 +279,10 @@ class JobCall(AppCall):
                 return
         else:
             yield from self._report_failure(**self._budget.after_failure(failed_lookups=1))
-        is_last_lookup = not self.may_repeat and self.policy.on_exhausted == "park"
+        is_last_lookup = not self.may_repeat and self.spec.on_exhausted == "park"
         if self._budget.allows_lookup() and not is_last_lookup:
-            raise execution.back_off(self.policy.retry, self._budget.failed_lookups(), error, effect=key)
-        if self.policy.on_exhausted == "park" or self.probes:
+            raise execution.back_off(self.spec.retry, self._budget.failed_lookups(), error, effect=key)
+        if self.spec.on_exhausted == "park" or self.probes:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
 
@@ -319,11 +317,11 @@ class JobCall(AppCall):
 
     def check_negative_answer(self, asked_at: int) -> Steps[None]:
         """Also end the call if the effect has no attempts left, and its job is to be parked."""
-        if not self.may_repeat and self.policy.on_exhausted == "park":
+        if not self.may_repeat and self.spec.on_exhausted == "park":
             raise _Exhausted  # The effect stays as it is, so that `Job.retry` can repeat it.
         yield from super().check_negative_answer(asked_at)
 
     def _note_started(self) -> None:
         self._execution.replay.unblock(self._turn)
-        if self.policy.limits or self.permit.was_delayed:
+        if self.spec.limits or self.permit.was_delayed:
             self._execution.limited_since = 0

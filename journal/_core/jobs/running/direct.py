@@ -15,7 +15,7 @@ from journal._core.effects.steps import StepCall
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.limits import permits
 from journal._core.jobs.limits.permits import Delayed, Permit
-from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Policy
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, Failure, is_permanent
@@ -32,18 +32,18 @@ _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 """How soon a worker tries again if a stored call was paused, or had to wait for a slot."""
 
 
-def link_nested(ctx: Context, policy: Policy, encoded_key: bytes, outer: tuple[str, errors.Key] | None) -> Steps[None]:
+def link_nested(ctx: Context, spec: CallSpec, encoded_key: bytes, outer: tuple[str, errors.Key] | None) -> Steps[None]:
     """Record that the effect or step with the kind and key in `outer` makes a call, so that erasure finds the call.
 
     The link precedes whatever the call stores. A call that only reuses a result gets one too.
     """
     if outer is not None:
         outer_callee = callee_key(outer[0], encode_key(outer[1]))
-        link = CallRecord(b"", policy.kind, encoded_key, policy.name, is_keyed=True, outer=outer_callee)
+        link = CallRecord(b"", spec.kind, encoded_key, spec.name, is_keyed=True, outer=outer_callee)
         yield supersede(Row(b"", 0, link), ctx.now())  # This conflicts if the link exists.
 
 
-def _when_permitted(app: AppContext, policy: Policy, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
     """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`."""
     pause = Pause(interval_seconds=POLL_SECONDS)
     while True:
@@ -51,8 +51,8 @@ def _when_permitted(app: AppContext, policy: Policy, permit: Permit, attempt: Ca
             return (yield from permit.releasing(attempt()))
         except Delayed as delayed:
             permit.was_delayed = True
-            name, retry_at = delayed.limit_name() or policy.name, delayed.retry_at
-        if policy.limits and retry_at is None:  # There may be no worker to notice a dead holder.
+            name, retry_at = delayed.limit_name() or spec.name, delayed.retry_at
+        if spec.limits and retry_at is None:  # There may be no worker to notice a dead holder.
             yield from permits.free_slots_of_dead_owners(app)
         try:
             yield pause
@@ -74,17 +74,17 @@ class DirectCall(AppCall):
 
     wait_seconds = None
 
-    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, arguments: bytes, values: Any) -> None:
-        super().__init__(app, call, policy, Permit(app, policy, lambda: values))
+    def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, arguments: bytes, values: Any) -> None:
+        super().__init__(app, call, spec, Permit(app, spec, lambda: values))
         self._recorder = Recorder(app, call.ctx)
         self._record = CallRecord(
             job=b"",
             kind="effect",
             key=call.encoded_key,
-            name=policy.name,
-            is_keyed=policy.is_keyed,
+            name=spec.name,
+            is_keyed=spec.is_keyed,
             arguments=arguments,
-            has_excluded=policy.has_excluded,
+            has_excluded=spec.has_excluded,
         )
         self._restore: RestoredRow | None = None
 
@@ -94,7 +94,7 @@ class DirectCall(AppCall):
         if root:
             self._restore = yield from self.find_restore(root)
         try:
-            state = yield from _when_permitted(self._recorder.app, self.policy, self.permit, self._attempt)
+            state = yield from _when_permitted(self._recorder.app, self.spec, self.permit, self._attempt)
         except Exception:
             if self.failure is not None:
                 yield from _store_failure(self._recorder, self._record, self.permit, self.failure)
@@ -148,12 +148,12 @@ class DirectCall(AppCall):
 class DirectStep:
     """A call of a step outside a job, and its `StepSupervisor`. It makes one attempt."""
 
-    def __init__(self, app: AppContext, call: StepCall, policy: Policy, values: Any) -> None:
+    def __init__(self, app: AppContext, call: StepCall, spec: CallSpec, values: Any) -> None:
         self._call = call
-        self._policy = policy
-        self._permit = Permit(app, policy, lambda: values)
+        self._policy = spec
+        self._permit = Permit(app, spec, lambda: values)
         self._recorder = Recorder(app, call.ctx)
-        self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=policy.name, is_keyed=True)
+        self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=spec.name, is_keyed=True)
 
     def run(self) -> Steps[Any]:
         """Return the step's result."""
@@ -186,11 +186,11 @@ class DirectStep:
         return False
 
 
-class StoredCall(AppCall):
+class BackgroundLookup(AppCall):
     """A worker's check of an effect that was called directly, or by a job that has finished."""
 
-    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, row: Row[CallRecord], values: Any) -> None:
-        super().__init__(app, call, policy, Permit(app, policy, values))
+    def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, row: Row[CallRecord], values: Any) -> None:
+        super().__init__(app, call, spec, Permit(app, spec, values))
         self._row = row
         self._recorder = Recorder(app, call.ctx)
         self._resend_after: int | None = None
@@ -242,7 +242,7 @@ class StoredCall(AppCall):
         return {}
 
     def _after_error(self, error: Exception) -> Steps[dict[str, Any]]:
-        retry, now = self.policy.retry, self.call.ctx.now()
+        retry, now = self.spec.retry, self.call.ctx.now()
         if retry_at := getattr(error, "retry_at", None):
             return {"due_at": retry_at}
         failed = self._row.record.failed_lookups + 1

@@ -19,7 +19,15 @@ from journal._core.jobs.changes.endings import Ending
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
 from journal._core.jobs.model.states import appended, supersede
-from journal._core.jobs.running.branches import QUIET_SECONDS, CallId, Missing, Replay, Turn, call_id, first_position
+from journal._core.jobs.running.branches import (
+    QUIET_SECONDS,
+    CallId,
+    Missing,
+    OpenCall,
+    Replay,
+    call_id,
+    first_position,
+)
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, Suspended
@@ -108,7 +116,7 @@ class Execution(Recorder):
         self.confirmed_at = self.replay.started_at
         self.limited_since = self.job.limited_since
         self.uses: Counter[Any] = Counter()
-        self.waits: dict[str, Turn] = {}
+        self.waits: dict[str, OpenCall] = {}
         self.new_waits: set[CallId] = set()
         self.patches: dict[str, bool] = {}
         self.has_returned = False
@@ -117,7 +125,7 @@ class Execution(Recorder):
         self.on_suspend: Callable[[], None] = lambda: None
         self._has_ended = False
         self._notes: dict[CallId, Update] = {}
-        self._saving: dict[str, Turn] = {}
+        self._saving: dict[str, OpenCall] = {}
         self._lock = app.new_lock()
 
     # The start
@@ -141,31 +149,31 @@ class Execution(Recorder):
         return operation
 
     def _check_declarations(self) -> None:
-        requires = self.history.requirements()
-        if missing := [name for name in requires if name not in self.app.declared]:
+        required_declarations = self.history.requirements()
+        if missing := [name for name in required_declarations if name not in self.app.declared]:
             error = LookupError(
                 f"the job recorded {', '.join(missing)}, which this worker does not declare; "
                 "restore the original name (with name=), key= and scope=, or cancel the job"
             )
-            raise self.park("code-changed", error, requires=requires)
+            raise self.park("code-changed", error, required_declarations=required_declarations)
 
     # Calls
 
-    def enter(self, turn: Turn, steps: Steps[T]) -> Steps[T | Suspended]:
+    def enter(self, open_call: OpenCall, steps: Steps[T]) -> Steps[T | Suspended]:
         """Wrap a call at the moment when the handler makes it.
 
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
-        return self._run(turn, steps, list(self._notes.copy().values()))
+        return self._run(open_call, steps, list(self._notes.copy().values()))
 
-    def _run(self, turn: Turn, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
+    def _run(self, open_call: OpenCall, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
         self.running.add(steps)
         try:
             self.check()
             if self._notes:  # A task that the handler cancelled just before this call has only ended since.
                 notes = [note for note in self._notes.copy().values() if note in notes or _is_cancellation(note)]
             if notes:
-                yield from self._save_notes(turn, notes)
+                yield from self._save_notes(open_call, notes)
             return (yield from steps)
         except STORAGE_ERRORS as error:
             return self.postpone(error)
@@ -177,10 +185,10 @@ class Execution(Recorder):
         finally:
             self.running.discard(steps)
 
-    def new_call(self, turn: Turn, kind: CallKind, key: bytes, name: str, **fields: Any) -> CallRecord:
+    def new_call(self, open_call: OpenCall, kind: CallKind, key: bytes, name: str, **fields: Any) -> CallRecord:
         """Return the record that a call gets if it has none yet."""
-        age = int((turn.started_at - self.replay.started_at) * 1e9)
-        return CallRecord(self.key, kind, key, name, age=age, is_main=turn.is_main, **fields)
+        age = int((open_call.started_at - self.replay.started_at) * 1e9)
+        return CallRecord(self.key, kind, key, name, age=age, is_main=open_call.is_main, **fields)
 
     def use(self, call: CallRecord) -> bool:
         """Return whether this is the first use of a call's key in the execution.
@@ -201,31 +209,31 @@ class Execution(Recorder):
             self.uses[name] += 1
             return self.uses[name] - 1
 
-    def reach(self, turn: Turn, call: CallRecord) -> Steps[None]:
+    def reach(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
-        turn.call = call
+        open_call.call = call
         recorded = self.replay.reach(call_id(call))
-        if recorded is None or not recorded.cancelled_after or not turn.is_async:
+        if recorded is None or not recorded.cancelled_after or not open_call.is_async:
             return
-        deadline = turn.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
+        deadline = open_call.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
         while (seconds := deadline - self.ctx.monotonic()) > 0:
             self.check()
-            yield Block(turn, seconds)
+            yield Block(open_call, seconds)
         self.check()
         yield from self.record(call, cancelled_after=0)
 
-    def take_turn(self, turn: Turn, call: CallRecord) -> Steps[None]:
+    def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
-        return self.replay.take_turn(turn, self.replay.rank_of(call_id(call)))
+        return self.replay.take_turn(open_call, self.replay.rank_of(call_id(call)))
 
-    def pin(self, call: CallRecord, pinned: str, error: str | None, outcome: int) -> None:
+    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int) -> None:
         """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
-        self._notes[call_id(call)] = Update(call, {"pinned": pinned, "error": error, "outcome": outcome})
+        self._notes[call_id(call)] = Update(call, {"seen_outcome": seen_outcome, "error": error, "outcome": outcome})
 
     def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
         """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
         known = self.history.record_of(call)
-        if known and known.pinned == "pruned":
+        if known and known.seen_outcome == "pruned":
             raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
         try:
             return (yield from steps)
@@ -238,9 +246,9 @@ class Execution(Recorder):
         guards = {index_keys(outcome.record)[0]: outcome.position}
         return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
 
-    def note_cancelled(self, turn: Turn) -> None:
+    def note_cancelled(self, open_call: OpenCall) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""
-        call = turn.call
+        call = open_call.call
         # If the call had an outcome, only this replay was slow. That must not overwrite what the job first saw.
         if call is None or call_id(call) in self.replay.outcomes:
             return
@@ -249,10 +257,10 @@ class Execution(Recorder):
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
         self._notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
 
-    def _save_notes(self, turn: Turn, notes: list[Update]) -> Steps[None]:
+    def _save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
         """Store what the handler had seen when it made a call. One branch at a time does so for all."""
         while unsaved := [note for note in notes if self._notes.get(call_id(note.call)) is note]:
-            if self._saving.setdefault("turn", turn) is not turn:
+            if self._saving.setdefault("turn", open_call) is not open_call:
                 yield Pause(math.inf)
                 continue
             try:
@@ -274,16 +282,16 @@ class Execution(Recorder):
 
     # One path
 
-    def check_path(self, turn: Turn, action: str, call: CallRecord) -> Steps[None]:
+    def check_path(self, open_call: OpenCall, action: str, call: CallRecord) -> Steps[None]:
         """Park the job unless it has reached every effect that may have happened. `action` describes its new `call`.
 
         The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
         """
-        if missing := (yield from self.replay.find_missing(turn, self._patience())):
+        if missing := (yield from self.replay.find_missing(open_call, self._patience())):
             raise self.diverge(action, missing, call)
         for name, row in self.replay.skippable.copy().items():
             # Code that has no call of `patched` here is running the job, as after a rollback.
-            is_bypassed_patch = turn.is_main and row.record.is_main
+            is_bypassed_patch = open_call.is_main and row.record.is_main
             if row.record.kind == "effect" or is_bypassed_patch:
                 yield from self._mark_skipped(row)
                 self.replay.skippable.pop(name, None)
@@ -410,7 +418,7 @@ class Execution(Recorder):
                 continue
             if name not in self.replay.unreached:
                 break
-            count += other.error is not None and not other.pinned and other.generation == self.job.generation
+            count += other.error is not None and not other.seen_outcome and other.generation == self.job.generation
         return count
 
     def postpone(self, error: BaseException) -> Suspended:
@@ -441,24 +449,24 @@ class Execution(Recorder):
 
     # The end
 
-    def conclude(self, turn: Turn, *, saves_notes: bool) -> Steps[None]:
+    def conclude(self, open_call: OpenCall, *, saves_notes: bool) -> Steps[None]:
         """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
 
         With `saves_notes`, a replay will see the failures and cancellations that the handler has seen.
         """
         self.has_returned = True
-        while (yield from self._wait_for_branches(turn)) or self.replay.required:
-            if missing := (yield from self.replay.find_missing(turn, self._patience())):
+        while (yield from self._wait_for_branches(open_call)) or self.replay.required:
+            if missing := (yield from self.replay.find_missing(open_call, self._patience())):
                 raise self.diverge("complete the job", missing)
         if saves_notes:
-            yield from self._save_notes(turn, list(self._notes.values()))
+            yield from self._save_notes(open_call, list(self._notes.values()))
 
     def _patience(self) -> float:
         return QUIET_SECONDS if self.is_dry else max(self.app.wait_timeout, QUIET_SECONDS)
 
-    def _wait_for_branches(self, turn: Turn) -> Steps[bool]:
+    def _wait_for_branches(self, open_call: OpenCall) -> Steps[bool]:
         """Wait while a branch is in an effect or step, and return whether one was."""
-        if turn.is_async:
+        if open_call.is_async:
             yield LetTasksRun()
         if not self.has_unfinished_work():
             return False
@@ -466,8 +474,8 @@ class Execution(Recorder):
         while self.has_unfinished_work():
             self.check()
             yield pause
-        if not turn.is_async:
-            yield Block(turn, POLL_SECONDS)  # A thread needs a moment to make its next call.
+        if not open_call.is_async:
+            yield Block(open_call, POLL_SECONDS)  # A thread needs a moment to make its next call.
         return True
 
     def has_unfinished_work(self) -> bool:
@@ -516,8 +524,10 @@ class Execution(Recorder):
             for number, worker in workers.items()
             if self.job.handler in worker.handlers and worker.owner != self.job.owner
         }
-        if ending.requires:
-            fitting = [number for number, worker in others.items() if set(ending.requires) <= set(worker.declared)]
+        if ending.required_declarations:
+            fitting = [
+                number for number, worker in others.items() if set(ending.required_declarations) <= set(worker.declared)
+            ]
             return fitting[self.job.operation % len(fitting)] if fitting else 0
         if self.job.assignee:
             return 0

@@ -92,7 +92,7 @@ class History:
             replay.unreached[name] = call
             if position := self._outcome_position(row):
                 replay.outcomes[name] = position
-            is_checked = checks_path and first_position(row) > self._job.accepted
+            is_checked = checks_path and first_position(row) > self._job.path_accepted_at
             if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
                 patch = name
             if call.kind == "wait" and is_checked:
@@ -102,7 +102,7 @@ class History:
             elif self.may_have_happened(call):
                 if is_checked:
                     replay.required[name] = call
-            elif call.kind in ("effect", "patch") and not call.pinned and not call.is_skipped:
+            elif call.kind in ("effect", "patch") and not call.seen_outcome and not call.is_skipped:
                 replay.skippable[name] = row
 
     def may_have_happened(self, call: CallRecord) -> bool:
@@ -117,7 +117,7 @@ class History:
     def _outcome_position(self, row: Row[CallRecord]) -> int:
         """Return the position at which a call got its outcome, or 0 if it has none."""
         call = row.record
-        if call.pinned:
+        if call.seen_outcome:
             return call.outcome or row.position
         if call.is_skipped:
             return 0

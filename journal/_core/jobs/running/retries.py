@@ -12,7 +12,7 @@ from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.limits.permits import Permit
-from journal._core.jobs.model.declarations import AppContext, Policy
+from journal._core.jobs.model.declarations import AppContext, CallSpec
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Read, Reconcile, Steps, Suspended
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
@@ -44,9 +44,9 @@ class Failure(msgspec.Struct, frozen=True):
     is_lookup: bool = False
 
 
-def is_permanent(policy: Policy, error: BaseException) -> bool:
+def is_permanent(spec: CallSpec, error: BaseException) -> bool:
     """Return whether an exception is one of the function's final refusals."""
-    return isinstance(error, policy.permanent) and not isinstance(error, RunTimeoutError | RetryAfter)
+    return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | RetryAfter)
 
 
 class AppCall(ABC):
@@ -58,10 +58,10 @@ class AppCall(ABC):
 
     wait_seconds: float | None = 0
 
-    def __init__(self, app: AppContext, call: EffectCall, policy: Policy, permit: Permit) -> None:
+    def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, permit: Permit) -> None:
         self.app = app
         self.call = call
-        self.policy = policy
+        self.spec = spec
         self.permit = permit
         self.may_repeat = True
         self.probes = False
@@ -72,9 +72,9 @@ class AppCall(ABC):
         self.failure = Failure(error)
         if isinstance(error, RunTimeoutError) or is_nested(error):
             return None
-        if is_permanent(self.policy, error):
+        if is_permanent(self.spec, error):
             return "permanent"
-        is_declared = isinstance(error, self.policy.not_performed) and not is_after_action(error)
+        is_declared = isinstance(error, self.spec.not_performed) and not is_after_action(error)
         return "not-performed" if is_declared or is_not_performed(error) else None
 
     @abstractmethod
@@ -146,7 +146,7 @@ class AppCall(ABC):
 
     def uncertain(self, state: Row[EffectEntry] | None) -> Any:
         """Return `None` or raise for an uncertain outcome, as `on_uncertain` requires."""
-        if self.policy.on_uncertain != "continue":
+        if self.spec.on_uncertain != "continue":
             raise EffectUncertainError(self.call.key, record_of(state))
 
 

@@ -7,9 +7,9 @@ from typing import Any
 from journal import errors
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.limits.permits import Delayed, Permit
-from journal._core.jobs.model.declarations import Policy
+from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
-from journal._core.jobs.running.branches import Turn, call_id
+from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.retries import Budget, is_permanent
 from journal._core.requests import CallbackError, Steps
@@ -18,21 +18,21 @@ from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
 
 
-class JobStep:
+class StepInJob:
     """A call of a step inside a job, and its `StepSupervisor`."""
 
     def __init__(
-        self, call: StepCall, policy: Policy, values: dict[str, Any], execution: Execution, turn: Turn
+        self, call: StepCall, spec: CallSpec, values: dict[str, Any], execution: Execution, open_call: OpenCall
     ) -> None:
         self._call = call
-        self._policy = policy
+        self._policy = spec
         self._execution = execution
-        self._turn = turn
+        self._turn = open_call
         self._record = execution.new_call(
-            turn, "step", call.encoded_key, policy.name, is_keyed=policy.is_keyed, is_job_scoped=policy.is_job_scoped
+            open_call, "step", call.encoded_key, spec.name, is_keyed=spec.is_keyed, is_job_scoped=spec.is_job_scoped
         )
-        self._budget = Budget(execution, self._record, policy.retry)
-        self._permit = Permit(execution.app, policy, lambda: values, execution.key, execution.limited_since)
+        self._budget = Budget(execution, self._record, spec.retry)
+        self._permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
         self._is_recorded = False
 
     def run(self) -> Steps[Any]:
@@ -46,7 +46,7 @@ class JobStep:
     def _result(self, is_first: bool) -> Steps[Any]:
         execution = self._execution
         known = execution.history.record_of(self._record)
-        if known and (known.pinned or self._budget.current().has_given_up):
+        if known and (known.seen_outcome or self._budget.current().has_given_up):
             raise self._failure()
         result = execution.history.results.get(call_id(self._record))
         is_replay = result is not None and known is not None and not known.runs  # Success resets the count.
@@ -111,7 +111,7 @@ class JobStep:
     def _failure(self) -> errors.EffectFailedError:
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""
         row = self._execution.calls[call_id(self._record)]
-        if not row.record.pinned:
+        if not row.record.seen_outcome:
             self._execution.pin(self._record, "failed", row.record.error, row.position)
         return errors.EffectFailedError(self._call.key, row.record.error or "", is_final=True)
 

@@ -15,7 +15,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.jobs.model.states import combine
 from journal._core.jobs.queue import intake
-from journal._core.jobs.running.branches import Turn, call_id
+from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.log import append, tombstones
@@ -100,10 +100,12 @@ class Submitter(msgspec.Struct, frozen=True):
                 return intake.labels_of(self.handler, self.handler.schema.decode(payload))
         return ()
 
-    def submit_children(self, execution: Execution, turn: Turn, items: Sequence[Item], delay: Any) -> Steps[list[int]]:
+    def submit_children(
+        self, execution: Execution, open_call: OpenCall, items: Sequence[Item], delay: Any
+    ) -> Steps[list[int]]:
         """Act like `submit` in a job. A replay writes nothing."""
         drafts = self._encode(items)
-        calls, replayed = yield from self.keep_to_path(execution, turn, drafts)
+        calls, replayed = yield from self.keep_to_path(execution, open_call, drafts)
         new = {op_id: draft for op_id, draft in drafts.items() if op_id not in replayed}
         if new:
             execution.stop_if_dry()
@@ -131,9 +133,9 @@ class Submitter(msgspec.Struct, frozen=True):
         jobs = [keys.key_of(row.record) for row in rows if row is not None]
         return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]
 
-    def before_enqueue(self, execution: Execution, turn: Turn, items: Sequence[Item]) -> Steps[None]:
+    def before_enqueue(self, execution: Execution, open_call: OpenCall, items: Sequence[Item]) -> Steps[None]:
         """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""
-        calls, _ = yield from self.keep_to_path(execution, turn, self._encode(items))
+        calls, _ = yield from self.keep_to_path(execution, open_call, self._encode(items))
         execution.stop_if_dry()
         unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
         if unrecorded:
@@ -142,14 +144,14 @@ class Submitter(msgspec.Struct, frozen=True):
             yield from execution.confirm_claim()
 
     def keep_to_path(
-        self, execution: Execution, turn: Turn, drafts: _Drafts
+        self, execution: Execution, open_call: OpenCall, drafts: _Drafts
     ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
         """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
         stream = self.handler.stream
         calls = {}
         for op_id, (payload, _) in drafts.items():
             key = encode_key((stream, op_id))
-            calls[op_id] = execution.new_call(turn, "submit", key, stream, value_hash=store.digest(payload))
+            calls[op_id] = execution.new_call(open_call, "submit", key, stream, value_hash=store.digest(payload))
             # This precedes `reach`, which lets other branches submit.
             yield from self._check_value(execution, calls[op_id], op_id, drafts[op_id])
         replayed = set()
@@ -161,12 +163,12 @@ class Submitter(msgspec.Struct, frozen=True):
             existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
             new = [op_id for op_id in unknown if op_id not in existing]
             if new:
-                yield from execution.check_path(turn, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
+                yield from execution.check_path(open_call, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
         if calls:
             last_call = list(calls.values())[-1]
-            yield from execution.take_turn(turn, last_call)
+            yield from execution.take_turn(open_call, last_call)
         if len(replayed) < len(calls):
-            execution.replay.give_way(turn)
+            execution.replay.give_way(open_call)
         return calls, replayed
 
     def _check_value(self, execution: Execution, call: CallRecord, op_id: str, draft: append.Draft) -> Steps[None]:

@@ -16,13 +16,13 @@ from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.blocking import block
-from journal._core.jobs.running.branches import Missing, Turn, Wait, call_id
+from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
-from journal._format.records import FINISHED, UNFINISHED, CallRecord, EventRecord, JobRecord, WaitReason
+from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, WaitReason
 from journal._store import Reader, Receipt, Row, Write
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
@@ -39,29 +39,31 @@ class _ValueArrived(BaseException):
     """Rejects the expiry of a wait, because a value was delivered just before."""
 
 
-def _begin(execution: Execution, turn: Turn, name: Any, kind: str, timeout: Any, option: str) -> Steps[CallRecord]:
+def _begin(
+    execution: Execution, open_call: OpenCall, name: Any, kind: str, timeout: Any, option: str
+) -> Steps[CallRecord]:
     """Start a named wait, and return its record, which may not be stored yet. Uses of one name are numbered."""
     name = check_name(name, "name", KEY_BYTES_MAX)
     earlier = execution.waits.get(name)
     if earlier in execution.replay.turns:
         raise RuntimeError(f"two waits named {name!r} are in progress at once; give each its own name")
-    execution.waits[name] = turn
+    execution.waits[name] = open_call
     number = execution.count_use((kind, name))
     key = encode_key((kind, name, number) if kind or number else name)
-    call = execution.new_call(turn, "wait", key, name)
+    call = execution.new_call(open_call, "wait", key, name)
     known = execution.history.record_of(call)
     if known is None and timeout is not None:  # A replay ignores the timeout, which may have become negative.
         call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
-    yield from execution.reach(turn, call)
+    yield from execution.reach(open_call, call)
     if known is None:
-        _begin_new(execution, turn, call)
+        _begin_new(execution, open_call, call)
         call = _count_renames(execution, call)
     return execution.history.record_of(call) or call
 
 
-def _begin_new(execution: Execution, turn: Turn, call: CallRecord) -> None:
+def _begin_new(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
     """Start a wait that has no record, unless older code would put it in the place of one that newer code started."""
-    if turn.is_main and (bypassed := execution.replay.bypassed_wait()):
+    if open_call.is_main and (bypassed := execution.replay.bypassed_wait()):
         raise execution.diverge(f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
     execution.new_waits.add(call_id(call))
     execution.stop_if_dry()
@@ -86,47 +88,51 @@ def _is_due(execution: Execution, call: CallRecord) -> bool:
     return call.due_at is not None and call.due_at <= execution.ctx.now()
 
 
-def _block(execution: Execution, turn: Turn, call: CallRecord, reason: WaitReason, **fields: Any) -> Steps[None]:
+def _block(
+    execution: Execution, open_call: OpenCall, call: CallRecord, reason: WaitReason, **fields: Any
+) -> Steps[None]:
     """Record the wait with its deadline if it is new, and block until it may be over."""
     if execution.history.record_of(call) is None:
         yield from execution.record(call)
-    yield from block(execution, turn, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
+    yield from block(execution, open_call, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
 
 
-def _take_turn(execution: Execution, turn: Turn, ready_at: int | None, position: int = 0) -> Steps[None]:
+def _take_turn(execution: Execution, open_call: OpenCall, ready_at: int | None, position: int = 0) -> Steps[None]:
     """End the blocking of a wait that is over. Waits that are over together return in the order in which they ended."""
-    execution.replay.unblock(turn)
-    return execution.replay.take_turn(turn, (math.inf, ready_at or 0, position))
+    execution.replay.unblock(open_call)
+    return execution.replay.take_turn(open_call, (math.inf, ready_at or 0, position))
 
 
-def sleep(execution: Execution, turn: Turn, name: Any, duration: Any) -> Steps[None]:
+def sleep(execution: Execution, open_call: OpenCall, name: Any, duration: Any) -> Steps[None]:
     """Wait until a recorded deadline has passed. See `App.sleep`."""
     if duration is None:
         raise TypeError("duration must be a number of seconds, a timedelta or a datetime, not None")
-    call = yield from _begin(execution, turn, name, "", duration, "duration")
+    call = yield from _begin(execution, open_call, name, "", duration, "duration")
     if call.answer is not None:
-        yield from execution.take_turn(turn, call)
+        yield from execution.take_turn(open_call, call)
         return
     if execution.is_dry and execution.replay.required:  # Only the code after the sleep shows whether it reaches them.
         return
     while call.due_at is not None and not _is_due(execution, call):
-        yield from _block(execution, turn, call, "sleep")
-    yield from _take_turn(execution, turn, call.due_at)
+        yield from _block(execution, open_call, call, "sleep")
+    yield from _take_turn(execution, open_call, call.due_at)
     # The end needs a position in the log only if replays have to order it among other branches.
-    if execution.history.record_of(call) is None or not turn.is_main:
+    if execution.history.record_of(call) is None or not open_call.is_main:
         yield from execution.record(call, answer=())
 
 
-def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns: Any, default: Any) -> Steps[Any]:
+def wait_for(
+    execution: Execution, open_call: OpenCall, name: Any, timeout: Any, returns: Any, default: Any
+) -> Steps[Any]:
     """Take the next delivered value of a name, or wait for one until the timeout. See `App.wait_for`."""
     codec = execution.ctx.codec.of(returns, "returns")
-    call = yield from _begin(execution, turn, name, "", timeout, "timeout")
+    call = yield from _begin(execution, open_call, name, "", timeout, "timeout")
     inbox = execution.history.inbox
     if call.answer is not None:
-        yield from execution.take_turn(turn, call)
+        yield from execution.take_turn(open_call, call)
         answer = call.answer
     else:
-        answer = yield from _take_value(execution, turn, call, codec)
+        answer = yield from _take_value(execution, open_call, call, codec)
     event = inbox.value_at(call.name, answer[0]) if answer else None
     if event is None:
         if default is ...:
@@ -139,7 +145,9 @@ def wait_for(execution: Execution, turn: Turn, name: Any, timeout: Any, returns:
         raise execution.park("code-changed", problem) from None
 
 
-def _take_value(execution: Execution, turn: Turn, call: CallRecord, codec: TypeCodec) -> Steps[tuple[int, ...]]:
+def _take_value(
+    execution: Execution, open_call: OpenCall, call: CallRecord, codec: TypeCodec
+) -> Steps[tuple[int, ...]]:
     """Record and return the answer of a `wait_for`."""
     inbox = execution.history.inbox
     while True:
@@ -147,16 +155,16 @@ def _take_value(execution: Execution, turn: Turn, call: CallRecord, codec: TypeC
             yield Read(partial(inbox.read, name=call.name))
         if event := inbox.next_value(call.name):
             if (yield from _fits(execution, call, event, codec)):
-                yield from _take_turn(execution, turn, event.record.at, event.position)
+                yield from _take_turn(execution, open_call, event.record.at, event.position)
                 yield from execution.record(call, answer=(event.position,))
                 return (event.position,)
         elif not _is_due(execution, call):
-            yield from _block(execution, turn, call, "event", topics=(topics.event_topic(call.name),))
-        elif (yield from _expire(execution, turn, call)):
+            yield from _block(execution, open_call, call, "event", topics=(topics.event_topic(call.name),))
+        elif (yield from _expire(execution, open_call, call)):
             return ()
 
 
-def _fits(execution: Execution, call: CallRecord, event: Row[EventRecord], codec: TypeCodec) -> Steps[bool]:
+def _fits(execution: Execution, call: CallRecord, event: Row[MessageRecord], codec: TypeCodec) -> Steps[bool]:
     """Return whether a value has the type that its wait expects. If not, record it as rejected."""
     try:
         codec.load(event.record.value or b"")
@@ -170,9 +178,9 @@ def _fits(execution: Execution, call: CallRecord, event: Row[EventRecord], codec
     return False
 
 
-def _expire(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+def _expire(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[bool]:
     """Record the expiry of a wait, unless a value has arrived. A later value without an ID is then refused."""
-    yield from _take_turn(execution, turn, call.due_at)
+    yield from _take_turn(execution, open_call, call.due_at)
     used, now = execution.history.inbox.used(), execution.ctx.now()
 
     def expiry(reader: Reader) -> Write:
@@ -180,30 +188,30 @@ def _expire(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
             raise _ValueArrived
         (first,) = reader.get([keys.event_key(execution.key, call.name, None)])
         if first is None:
-            return Write(records=[EventRecord(execution.key, call.name, now, None)])
+            return Write(records=[MessageRecord(execution.key, call.name, now, None)])
         return Write() if first.record.error is None else supersede(first, now, value=None, error=None)
 
     try:
         result = yield from execution.record_all([Update(call, {"answer": ()})], extra=expiry)
     except _ValueArrived:
-        execution.replay.give_way(turn)
+        execution.replay.give_way(open_call)
         yield Read(partial(execution.history.inbox.read, name=call.name))
         return False
     return isinstance(result, Receipt)
 
 
-def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs) -> Steps[Row[JobRecord]]:
+def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find: FindJobs) -> Steps[Row[JobRecord]]:
     """Wait until another job has finished, and return it. See `Job.result`."""
     key = encode_key(("result", name.handler, name.op_id))
-    call = execution.new_call(turn, "wait", key, f"{name.handler}/{name.op_id}")
-    yield from execution.reach(turn, call)
+    call = execution.new_call(open_call, "wait", key, f"{name.handler}/{name.op_id}")
+    yield from execution.reach(open_call, call)
     known = execution.history.record_of(call)
     target = execution.history.results.get(call_id(call))
     if known is not None and known.answer is not None and target is not None:
-        yield from execution.take_turn(turn, known)
+        yield from execution.take_turn(open_call, known)
         return target
     if known is None:
-        _begin_new(execution, turn, call)
+        _begin_new(execution, open_call, call)
     if target is None:
         (target,) = yield from find([name])
     topic = topics.job_topic(target.record)
@@ -212,18 +220,18 @@ def wait_for_job(execution: Execution, turn: Turn, name: JobName, find: FindJobs
 
     finished = {topic: target} if target.record.status in FINISHED else {}
     while not finished:
-        yield from block(execution, turn, Wait(reason="job", name=call.name, topics=(topic,)))
+        yield from block(execution, open_call, Wait(reason="job", name=call.name, topics=(topic,)))
         finished = yield Read(partial(topics.finished_jobs, topics=[topic]))
     target = finished[topic]
-    yield from _take_turn(execution, turn, target.record.at, target.position)
-    if not turn.is_main:
+    yield from _take_turn(execution, open_call, target.record.at, target.position)
+    if not open_call.is_main:
         yield from execution.record(call, answer=(0,))
     return target
 
 
 def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
     execution: Execution,
-    turn: Turn,
+    open_call: OpenCall,
     name: Any,
     sources: Sequence[str | JobName],
     timeout: Any,
@@ -231,7 +239,7 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
     needs_all: bool,
 ) -> Steps[list[int]]:
     """Wait for all sources or for any, and return the indexes of those that count. See `App.wait_all`."""
-    call = yield from _begin(execution, turn, name, "all" if needs_all else "any", timeout, "timeout")
+    call = yield from _begin(execution, open_call, name, "all" if needs_all else "any", timeout, "timeout")
     jobs = yield from find([source for source in sources if isinstance(source, JobName)])
     remaining = iter(jobs)
     wanted = tuple(
@@ -248,9 +256,9 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
             execution.new_waits.add(call_id(call))
         if call.sources != wanted:
             yield from _record_sources(execution, call, wanted, jobs)
-        chosen = yield from _gather(execution, turn, call, wanted, needs_all)
+        chosen = yield from _gather(execution, open_call, call, wanted, needs_all)
     else:
-        yield from execution.take_turn(turn, call)
+        yield from execution.take_turn(open_call, call)
         chosen = {call.sources[index] for index in call.answer}
         if not chosen <= set(wanted):
             error = LookupError(
@@ -261,7 +269,7 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
 
 
 def _gather(
-    execution: Execution, turn: Turn, call: CallRecord, wanted: tuple[bytes, ...], needs_all: bool
+    execution: Execution, open_call: OpenCall, call: CallRecord, wanted: tuple[bytes, ...], needs_all: bool
 ) -> Steps[set[bytes]]:
     """Wait for sources, record the answer, and return the topics in it."""
     while True:
@@ -276,18 +284,18 @@ def _gather(
         reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "event"
         if needs_all:
             first = topics.in_checking_order(missing)[0]
-            yield from _block(execution, turn, call, reason, topics=(first,), gather=call.key)
+            yield from _block(execution, open_call, call, reason, topics=(first,), gather=call.key)
         else:
-            yield from _block(execution, turn, call, reason, topics=tuple(missing))
+            yield from _block(execution, open_call, call, reason, topics=tuple(missing))
 
     chosen = sorted(ready, key=lambda topic: ready[topic].position)
     if not needs_all:
         del chosen[1:]
     if chosen and not (needs_all and missing):
         last = ready[chosen[-1]]
-        yield from _take_turn(execution, turn, last.record.at, last.position)
+        yield from _take_turn(execution, open_call, last.record.at, last.position)
     else:
-        yield from _take_turn(execution, turn, call.due_at)
+        yield from _take_turn(execution, open_call, call.due_at)
     answer = set(chosen)
     yield from execution.record(call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer))
     return answer
@@ -336,24 +344,24 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
             raise execution.park("conflict", error)
 
 
-def patched(execution: Execution, turn: Turn, name: Any) -> Steps[bool]:
+def patched(execution: Execution, open_call: OpenCall, name: Any) -> Steps[bool]:
     """Return whether the job first reached this point with code that has this call. See `App.patched`."""
     name = check_name(name, "name", KEY_BYTES_MAX)
-    call = execution.new_call(turn, "patch", encode_key(name), name)
-    is_new = yield from _decide_patch(execution, turn, call)
+    call = execution.new_call(open_call, "patch", encode_key(name), name)
+    is_new = yield from _decide_patch(execution, open_call, call)
     if not is_new:  # The job is not old if later code, from which the patch was removed, has started it.
         for wait in execution.history.checked_waits:
             execution.replay.require_wait(wait, call_id(call))
     return is_new
 
 
-def _decide_patch(execution: Execution, turn: Turn, call: CallRecord) -> Steps[bool]:
+def _decide_patch(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[bool]:
     name = call.name
-    yield from execution.reach(turn, call)
+    yield from execution.reach(open_call, call)
     if (answer := _patch_answer(execution, call)) is not None:
-        yield from execution.take_turn(turn, call)
+        yield from execution.take_turn(open_call, call)
         return answer
-    yield from execution.replay.catch_up(turn)
+    yield from execution.replay.catch_up(open_call)
     if (answer := _patch_answer(execution, call)) is not None:  # Another branch has asked meanwhile.
         return answer
     unreached = execution.replay.unreached.copy().values()

@@ -6,7 +6,7 @@ from collections.abc import Collection, Container
 from functools import partial
 
 from journal import _store as store
-from journal._core.jobs.limits.limits import Counts, check_counts
+from journal._core.jobs.limits.limits import LimitStates, check_counts
 from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
@@ -74,7 +74,7 @@ def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, r
         write = combine(change(row, "wake", now) for row in rows if row.record.handler in handlers)
         write.answer = rows[-1].key + b"\x00"
         return write
-    counts = Counts(reader, now)
+    counts = LimitStates(reader, now)
     if topic.startswith(Topic.LIMIT):
         (count,) = counts.load([topic[1:]])
         count.has_waiters = bool(first_rows(reader, prefix, 1))

@@ -70,7 +70,9 @@ class TopicPoller:
                     return (yield from self._note_settled(prefix, kind + subject))
             case Topic.DESCENDANTS:
                 yield from cancelling.cancel_descendants(self._ctx, first)
-            case Topic.DECLARATION if first.handler in self._handlers and self._app.declared.issuperset(first.requires):
+            case Topic.DECLARATION if first.handler in self._handlers and self._app.declared.issuperset(
+                first.required_declarations
+            ):
                 return (yield from self._wake(prefix, assignee=self._worker))
             case Topic.NEW_PROCESS if first.handler in self._handlers:
                 end = prefix + pack_u64(self._app.opened_after + 1)
