@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import decode_json
+from journal._core import history
 from journal._core.effects.ledger import is_open
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.model import reading as job_reading
@@ -66,7 +67,7 @@ def erase_job(ctx: Context, find: job_reading.Find, actor: str, note: str) -> St
     """Erase a finished job's content, and return the number of records erased. See `Admin.erase`."""
     found: JobRecord = (yield Read(find, is_long=True)).record
     stream = found.stream
-    linked = yield Read(partial(details.linked_outcomes, stream=stream), is_long=True)
+    linked = yield Read(partial(history.linked_outcomes, stream=stream), is_long=True)
 
     def build(plan: _Plan) -> None:
         job = find(plan.reader).record
@@ -97,7 +98,7 @@ def erase_stream(ctx: Context, stream: Any, actor: str, note: str) -> Steps[int]
     if (yield Read(partial(read_stream, stream=check_stream(stream)))) == (FIRST_EPOCH, 0):
         raise ValueError(f"unknown stream {stream!r}; pass a name from streams()")
     positions = yield Read(lambda reader: [each.position for each in envelopes(reader, stream, 0)], True)
-    linked = yield Read(partial(details.linked_outcomes, stream=stream), is_long=True)
+    linked = yield Read(partial(history.linked_outcomes, stream=stream), is_long=True)
     batches = [
         partial(_Plan.add_operations, positions=positions[start : start + _BATCH_OPERATIONS], linked=linked)
         for start in range(0, len(positions), _BATCH_OPERATIONS)
@@ -215,7 +216,7 @@ class _Plan:
 
     def _add_records(self, kind: str, key: bytes) -> None:
         """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
-        outcomes = details.read_outcomes(self.reader, kind, key)
+        outcomes = history.read_outcomes(self.reader, kind, key)
         state = outcomes[0] if outcomes and kind == "effect" else None
         calls = list(job_reading.read_callers(self.reader, kind, key))
         self._check_effect(state, calls)
@@ -237,7 +238,7 @@ class _Plan:
                 yield from checked(scan_all(self.reader, CALLERS + outer))
 
     def _add(self, row: Row) -> None:
-        self.rows |= {version.position: version for version in details.read_versions(self.reader, row)}
+        self.rows |= {version.position: version for version in history.read_versions(self.reader, row)}
 
     def _add_labels(self, job: JobRecord) -> None:
         for row in filter(None, self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)])):
