@@ -704,6 +704,7 @@ class Journal(JournalBase):
 
         Raises:
             EffectInFlightError: The effect is running.
+            EffectConflictError: The effect is a known duplicate that no operator has acknowledged.
         """
         self._run(resolution.clear_effect(self._ctx, key, reason))
 

@@ -17,6 +17,7 @@ from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes.resuming import waking_jobs
 from journal._core.jobs.model import reading
 from journal._core.log import tombstones
+from journal._core.removal import needed
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_int, check_reason
 from journal._format.job_index import JOBS
@@ -178,10 +179,17 @@ def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
             raise EffectInFlightError(key, own.pid, record_of(state))
         try:
             entry = follow(state, CLEARED, ctx.now(), reason=reason)
-            if isinstance((yield waking_jobs(advance(state, [entry]), entry)), Receipt):
+            decision = waking_jobs(advance(state, [entry]), entry)
+            if isinstance((yield Decision(partial(_unless_duplicated, key, state, decision))), Receipt):
                 return
         finally:
             lease.release()
+
+
+def _unless_duplicated(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+    if state.record.key in needed.duplicated_keys(reader):
+        raise EffectConflictError(key, f"it {needed.DUPLICATE}", record_of(state))
+    return decision.decide(reader, cache)
 
 
 def restored() -> Steps[Restored | None]:

@@ -1,5 +1,6 @@
 """Deleting old records, and erasing content. Nothing here may let an effect or a job run again by accident.
 
+needed      says whether an effect, step, job or operation is still needed; the others ask it
 retention   finds the jobs and direct calls that have expired, a batch at a time
 expiry      decides what goes with each of them, and which tombstones they leave
 deletion    builds the write that deletes a batch

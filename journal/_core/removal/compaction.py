@@ -6,7 +6,6 @@ A compaction takes effect when its record is committed. The payloads are then dr
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -14,16 +13,15 @@ import msgspec
 from msgspec.structs import replace
 
 from journal import _store
-from journal._codec.keys import decode_key, encode_key
-from journal._core.effects.ledger import is_permanent, scan_phases
-from journal._core.effects.reading import effect_key_of
-from journal._core.jobs.model import reading as job_reading
+from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._core.history import operation_in_key
 from journal._core.log import tombstones
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.log.snapshots import Projector, read_snapshot
 from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
+from journal._core.removal import needed
 from journal._core.requests import Callback, Context, Read, Steps
 from journal._core.validation import check_bool, check_int, check_iterable, check_stream
 from journal._format import records
@@ -56,7 +54,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
         epoch, last = yield Read(compaction.locate)
         if last > epoch.start and not epoch.is_state_erased:
             state = yield from Projector(hooks, stream).catch_up()
-    yield Read(partial(job_reading.check_not_awaited, stream=stream, through=compaction.through), is_long=True)
+    yield Read(partial(needed.check_not_awaited, stream=stream, through=compaction.through), is_long=True)
     yield _store.Decision(partial(compaction.decide, ctx.now(), state))
     yield from _drop_payloads(hooks.schema, stream)
     return Cursor((yield Read(partial(read_floor, stream=stream))))
@@ -87,13 +85,15 @@ class _Compaction(msgspec.Struct, frozen=True):
         epoch, last = self.locate(reader)
         if not last:
             return _store.Write(space_class=_store.SpaceClass.CLEANUP)
-        passed = list(self._passed_rows(reader))
-        rows: list[tuple[bytes, bytes | None]] = [(row.key, None) for _, row in passed]
+        passed = [row.key for row in _store.checked(_store.scan_all(reader, _store.PASSED))]
+        rows: list[tuple[bytes, bytes | None]] = [
+            (key, None) for key in passed if self._drops(reader, int.from_bytes(key[1:9]))
+        ]
         floor = last if last > epoch.start else 0
         if floor:  # operations of earlier epochs cannot be read, so nothing depends on them
-            job_reading.check_finished(reader, self.stream, last)
+            needed.check_finished(reader, self.stream, last)
             self._check_cursors(reader, last)
-            self._check_effects(reader, epoch, passed)
+            self._check_effects(reader, epoch)
             self._check_state(reader, epoch, last)
             if state is not None and not epoch.is_state_erased:
                 rows.append(Projector(self.hooks, self.stream).snapshot_row(state, None))
@@ -112,30 +112,21 @@ class _Compaction(msgspec.Struct, frozen=True):
             {}, [record], rows, _store.SpaceClass.CLEANUP if fits_reserve else _store.SpaceClass.NEW_WORK
         )
 
-    def _passed_rows(self, reader: _store.Reader) -> Iterator[tuple[int, _store.Row[None]]]:
-        for row in _store.scan_all(reader, _store.PASSED):
-            if row.problem is not None:
-                raise CorruptRecordError(None, row.problem)
-            if self._drops(reader, position := int.from_bytes(row.key[1:9])):
-                yield position, row
-
     def _drops(self, reader: _store.Reader, position: int) -> bool:
         return position <= self.through and reader.last_operation(self.stream, position) == position
 
     def _check_cursors(self, reader: _store.Reader, last: int) -> None:
-        for saved in read_cursors(reader):
-            if saved.name.startswith(job_reading.CURSOR_PREFIX):  # It may lag behind jobs that have finished.
-                continue
-            is_behind = saved.stream in (None, self.stream) and saved.cursor < last
-            if is_behind and cursor_key(saved.name) not in self.past_cursors:
+        for saved in needed.cursors_of(read_cursors(reader), self.stream):
+            if saved.cursor < last and cursor_key(saved.name) not in self.past_cursors:
                 reason = (
                     f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; advance or delete it"
                 )
                 self._reject(reader, reason, saved.cursor, f"past_cursors=[{saved.name!r}]", cursor=saved.name)
 
-    def _check_effects(self, reader: _store.Reader, epoch: Epoch, passed: list[tuple[int, _store.Row[None]]]) -> None:
-        links = list(self._unsettled_effects(reader, epoch))
-        links += [(position, row.value, "was passed; recover the operation again") for position, row in passed]
+    def _check_effects(self, reader: _store.Reader, epoch: Epoch) -> None:
+        links = list(needed.effects_needing_operations(reader, self._may_be_corrupt))
+        prefix = encode_prefix((self.stream, epoch.number))
+        links += [(operation_in_key(reader, key), key, problem) for _, key, problem in links if has_prefix(key, prefix)]
         for position, encoded_key, problem in sorted(links):
             is_readable = position > max(epoch.start, epoch.floor)
             if is_readable and encoded_key not in self.past_effects and self._drops(reader, position):
@@ -143,29 +134,12 @@ class _Compaction(msgspec.Struct, frozen=True):
                 reason = f"effect {key!r} of the operation at position {position} {problem}"
                 self._reject(reader, reason, position - 1, f"past_effects=[{key!r}]", key=key)
 
-    def _unsettled_effects(self, reader: _store.Reader, epoch: Epoch) -> Iterator[tuple[int, bytes, str]]:
-        """Yield `(operation position, encoded key, error text)` for each effect that may prevent a compaction."""
-        for row in scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN):
-            encoded_key = effect_key_of(row)
-            if encoded_key in self.past_effects:
-                continue
-            problem = "is unfinished; recover, resolve or clear it"
-            if row.problem is None:
-                entry = row.record
-                if entry.phase is records.UNCERTAIN:
-                    if entry.via is records.VIA_RESOLVE:
-                        continue
-                    problem = "is uncertain; resolve it"
-                if is_permanent(entry):
-                    continue
-                yield entry.operation, encoded_key, problem
-            match decode_key(encoded_key) if encoded_key else None:
-                case (str(stream), int(number), str(op_id), *_):  # from `Committed.effect_key`
-                    if (stream, number) == (self.stream, epoch.number):
-                        (operation,) = reader.get([_store.identity_key(stream, number, op_id)])
-                        yield operation.position if operation else 0, encoded_key, problem
-                case key if row.problem is not None:  # it may belong to any operation
-                    raise CorruptRecordError(row.position or None, row.problem, key)
+    def _may_be_corrupt(self, encoded_key: bytes) -> bool:
+        """Return whether an effect is ignored, or its key names its operation. Any other may belong to any operation."""
+        match encoded_key and decode_key(encoded_key):
+            case (str(), int(), str(), *_):
+                return True
+        return encoded_key in self.past_effects
 
     def _check_state(self, reader: _store.Reader, epoch: Epoch, last: int) -> None:
         """Reject the compaction if another handle's reducer could no longer compute its state."""
@@ -249,9 +223,9 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         epoch, sequence = read_stream(reader, stream)
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return _store.Write(answer=epoch.number)
-        job_reading.check_finished(reader, stream, reader.head())
+        needed.check_finished(reader, stream, reader.head())
         record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 
-    yield Read(lambda reader: job_reading.check_not_awaited(reader, stream, reader.head()), is_long=True)
+    yield Read(lambda reader: needed.check_not_awaited(reader, stream, reader.head()), is_long=True)
     return int((yield _store.Decision(decide)).write.answer)

@@ -7,7 +7,7 @@ lock, and planned again if one of the affected rows changes before the commit.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -16,18 +16,16 @@ from msgspec.structs import replace
 from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import decode_json
 from journal._core import history
-from journal._core.effects.ledger import is_open
-from journal._core.jobs.changes import resuming
 from journal._core.jobs.model import reading as job_reading
 from journal._core.jobs.model.states import combine, supersede
 from journal._core.log import outbox
 from journal._core.log.cursors import read_cursors
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
-from journal._core.reports import details
+from journal._core.removal import needed
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, NESTED_CALLS, OUTER_CALLS, callee_key, labels_key
+from journal._format.job_index import CALLS, EVENTS, JOBS, NESTED_CALLS, callee_key, labels_key
 from journal._format.records import (
     CLEARED,
     CONTENT_FIELDS,
@@ -36,6 +34,7 @@ from journal._format.records import (
     LATE,
     UNCERTAIN,
     VIA_RESOLVE,
+    CallRecord,
     CompactionRecord,
     EffectEntry,
     JobRecord,
@@ -46,7 +45,6 @@ from journal._format.records import (
 from journal._store import (
     REFUSED,
     SNAPSHOTS,
-    UNRESOLVED,
     Conflict,
     Decision,
     Reader,
@@ -71,7 +69,7 @@ def erase_job(ctx: Context, find: job_reading.Find, actor: str, note: str) -> St
 
     def build(plan: _Plan) -> None:
         job = find(plan.reader).record
-        if plan.has_state(stream):
+        if plan.reader.get([SNAPSHOTS + stream.encode()])[0]:
             problem = f"its operation is part of the state of stream {stream!r}; erase the whole stream"
             raise JobConflictError(job.handler, job.op_id, problem)
         plan.add_operations([job.operation], linked)
@@ -146,6 +144,13 @@ def _apply(plan: _Plan, build: Callable[[_Plan], None]) -> Steps[int]:
             return len(write.rewrites)
 
 
+def _check_effect(state: Row[EffectEntry], calls: list[CallRecord]) -> None:
+    """Raise if an effect may still run. An uncertain effect or a duplicate may be erased, because it stays listed."""
+    if state.record.phase is not UNCERTAIN and needed.is_unsettled(state, calls, jobs=[]):
+        problem = "it is unfinished; let it finish, or find it with `journal effects` and use `journal resolve`"
+        raise EffectConflictError(decode_key(state.record.key), problem)
+
+
 class _Plan:
     """Collects the records to erase, and builds the write that erases them."""
 
@@ -153,7 +158,7 @@ class _Plan:
         self.reader: Reader = ctx.store
         self.rows: dict[int, Row] = {}
         self._callees: set[tuple[str, bytes]] = set()
-        self._outers: set[bytes] = set()
+        self._checked_callees: set[bytes] = set()
         self._ctx = ctx
         self._signature = {"actor": actor, "note": note}
 
@@ -161,7 +166,7 @@ class _Plan:
         """Call `build(self)` to collect records from `reader`, and return the write that erases their content."""
         self.reader, self.rows = reader, {}
         self._callees.clear()
-        self._outers.clear()
+        self._checked_callees.clear()
         build(self)
         writes, rewrites, at = [], [], self._ctx.now()
         for position, row in sorted(self.rows.items()):
@@ -179,10 +184,6 @@ class _Plan:
                 # A worker may hold the old version, and would copy its arguments.
                 writes.append(supersede(replace(row, record=record), at, due_at=None))
         return replace(combine(writes), rewrites=rewrites)
-
-    def has_state(self, stream: str) -> bool:
-        """Return whether a reducer depends on a stream's operations."""
-        return bool(self.reader.get([SNAPSHOTS + stream.encode()])[0])
 
     def add_operations(self, positions: list[int], linked: dict[int, list[tuple[str, bytes]]]) -> None:
         """Add operations with their jobs, events, effects and steps. `linked` is the result of `linked_outcomes`."""
@@ -217,25 +218,14 @@ class _Plan:
     def _add_records(self, kind: str, key: bytes) -> None:
         """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
         outcomes = history.read_outcomes(self.reader, kind, key)
-        state = outcomes[0] if outcomes and kind == "effect" else None
         calls = list(job_reading.read_callers(self.reader, kind, key))
-        self._check_effect(state, calls)
-        for call in [*calls, *self._outer_calls(callee_key(kind, key))]:
-            if job := self._job_of(call):
-                self._check_job(job.record, f"{kind} {decode_key(key)!r}")
+        if outcomes and kind == "effect":
+            _check_effect(outcomes[0], [call.record for call in calls])
+        for job in needed.calling_jobs(self.reader, kind, key, self._checked_callees):
+            self._check_job(job, f"{kind} {decode_key(key)!r}")
         for call in calls:
             self._add(call)
         self.rows |= {row.position: row for row in outcomes}
-
-    def _outer_calls(self, callee: bytes) -> Iterator[Row]:
-        """Yield the calls that enclose an effect or step at any depth. Each is yielded only once per plan."""
-        pending = [callee]
-        while pending:
-            links = checked(scan_all(self.reader, OUTER_CALLS + pending.pop()))
-            for outer in {link.record.outer for link in links} - self._outers:
-                self._outers.add(outer)
-                pending.append(outer)
-                yield from checked(scan_all(self.reader, CALLERS + outer))
 
     def _add(self, row: Row) -> None:
         self.rows |= {version.position: version for version in history.read_versions(self.reader, row)}
@@ -244,14 +234,11 @@ class _Plan:
         for row in filter(None, self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)])):
             self._add(row)
 
-    def _job_of(self, call: Row) -> Row | None:
-        return self.reader.get([JOBS + call.record.job])[0]
-
     def _check_job(self, job: JobRecord, content: str = "the content") -> None:
-        if job_reading.is_active(job):
+        if needed.is_active(job):
             raise JobConflictError(job.handler, job.op_id, f"it still needs {content}; let it finish or cancel it")
-        if not is_erased(job) and (waiter := job_reading.find_unfinished_waiter(self.reader, job)):
-            problem = f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read its result; let that finish"
+        if not is_erased(job) and (user := needed.find_active_user(self.reader, job)):
+            problem = f"job {user.op_id!r} of handler {user.handler!r} may still read its result; let that finish"
             raise JobConflictError(job.handler, job.op_id, problem)
 
     def _check_consumers(self, position: int, operation: OperationRecord) -> None:
@@ -259,25 +246,14 @@ class _Plan:
         stream = operation.stream
         if not operation.payload or operation.epoch < read_epoch(self.reader, stream).number:
             return
-        for saved in read_cursors(self.reader):
-            if saved.stream in (None, stream) and saved.cursor < position:
-                if not saved.name.startswith(job_reading.CURSOR_PREFIX):
-                    problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
-                    raise InvalidCompactionError(stream, problem, saved.name)
-                handler = saved.name.removeprefix(job_reading.CURSOR_PREFIX)
-                names = [job_reading.JobName(handler, operation.op_id)]
-                for job in filter(None, job_reading.find_jobs(self.reader, names)):
-                    self._check_job(job.record)
-
-    def _check_effect(self, state: Row | None, calls: list[Row]) -> None:
-        if state is None:
-            return
-        is_needed = is_open(state) or any(resuming.is_resend_due(call.record, state) for call in calls)
-        if not is_needed and index_keys(state.record)[-1].startswith(UNRESOLVED):
-            is_needed = state.record.phase is not UNCERTAIN and details.is_stalled(self.reader, state)
-        if is_needed:
-            problem = "it is unfinished; let it finish, or find it with `journal effects` and use `journal resolve`"
-            raise EffectConflictError(decode_key(state.record.key), problem)
+        behind = [saved for saved in read_cursors(self.reader) if saved.cursor < position]
+        for saved in needed.cursors_of(behind, stream):
+            problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
+            raise InvalidCompactionError(stream, problem, saved.name)
+        handlers = [each.name.removeprefix(job_reading.CURSOR_PREFIX) for each in behind if each.stream == stream]
+        names = [job_reading.JobName(handler, operation.op_id) for handler in handlers]
+        for job in filter(None, job_reading.find_jobs(self.reader, names)):
+            self._check_job(job.record)
 
     def _without_content(self, record: Any) -> Any:
         """Return a copy of a record with its content erased.

@@ -8,26 +8,26 @@ that the operation does not look like a new job.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable
 from itertools import chain
 from typing import Any
 
 import msgspec
 
 from journal import _store as store
-from journal._codec.keys import decode_key, encode_key
+from journal._codec.keys import decode_key
 from journal._core.effects import ledger
-from journal._core.jobs.changes import resuming
 from journal._core.jobs.model import reading
 from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
+from journal._core.removal import needed
 from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitError
 from journal._core.removal.erasure import erased_operation
 from journal._core.requests import Context
 from journal._format import job_index as keys, records
 from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, callee_key, key_of
 from journal._format.records import CallRecord, EffectEntry, ExpiredId, ExpiredKey, JobRecord, OperationRecord
-from journal._store import TIME_MAX, Reader, Row, pack_u64
+from journal._store import TIME_MAX, Row, pack_u64
 
 Job = Row[JobRecord]
 Call = Row[CallRecord]
@@ -42,7 +42,7 @@ class Scope(msgspec.Struct):
         has_reducer: Whether the app has a reducer.
         cutoff: Whatever finished by this time has expired.
         forget_cutoff: Whatever finished by this time needs no tombstone.
-        unsettled: The result of `_read_unsettled`, once it was needed.
+        unsettled: The encoded keys of the effects that need an operation, by its position or identity, once read.
     """
 
     ctx: Context
@@ -79,7 +79,7 @@ class Expiry:
         deletion = self._deletion
         self._handlers = reading.read_handlers(deletion.reader)
         jobs = self._without_awaited(
-            [row for row in rows if self._is_own(row.record) and not reading.is_active(row.record)]
+            [row for row in rows if self._is_own(row.record) and not needed.is_active(row.record)]
         )
         deletion.read(prefixes=[table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS)])
         calls = {row.position: deletion.rows(CALLS + key_of(row.record)) for row in jobs}
@@ -88,7 +88,7 @@ class Expiry:
         expired, deleted_calls, resume_at = [], [], None
         for row in jobs:
             job, own_calls = row.record, calls[row.position]
-            if any(self._is_needed(call.record, job) for call in own_calls):
+            if any(self._is_needed(call.record, [row]) for call in own_calls):
                 continue
             events = deletion.rows(EVENTS + key_of(job))
             for event in events:
@@ -108,7 +108,7 @@ class Expiry:
         """Delete the calls of some rows of `DIRECT_CALLS`, apart from those that are still needed."""
         calls = [row for row in rows if row.record.name in self._scope.callees]
         self._read_callees(calls)
-        self._delete_calls([(row, row.record.at) for row in calls if not self._is_needed(row.record, None)])
+        self._delete_calls([(row, row.record.at) for row in calls if not self._is_needed(row.record, [])])
 
     def expire_operations(self, rows: list[Job]) -> bytes | None:
         """Delete the operations of some rows of `MARKERS`, if they are no longer needed."""
@@ -129,20 +129,16 @@ class Expiry:
     def _without_awaited(self, rows: list[Job]) -> list[Job]:
         """Return the jobs that no active job has submitted, enqueued or waited for."""
         deletion = self._deletion
-        deletion.read(listed=[prefix for row in rows for prefix in _user_prefixes(row.record)])
-        users = {row.position: self._users_of(row.record) for row in rows}
-        deletion.read(keys=[JOBS + key for key in chain(*users.values())])
+        deletion.read(listed=[prefix for row in rows for prefix in needed.user_prefixes(row.record)])
+        users = {row.position: needed.user_keys(row.record, deletion.keys) for row in rows}
+        deletion.read(keys=chain(*users.values()))
         free = []
         for row in rows:
-            found = [deletion.row(JOBS + key) for key in users[row.position]]
+            found = [deletion.row(key) for key in users[row.position]]
             is_complete = len(found) < ROWS_PER_PREFIX_MAX
-            if is_complete and not any(user and reading.is_active(user.record) for user in found):
+            if is_complete and not any(user and needed.is_active(user.record) for user in found):
                 free.append(row)
         return free
-
-    def _users_of(self, job: JobRecord) -> list[bytes]:
-        users = [key.removeprefix(prefix) for prefix in _user_prefixes(job) for key in self._deletion.keys(prefix)]
-        return [*users, job.parent] if job.parent else users
 
     # Effects and steps
 
@@ -167,26 +163,20 @@ class Expiry:
         state = self._state_of(call)
         return 0 if state is None or state.key.startswith(store.PRUNED) else int(state.record.at)
 
-    def _is_needed(self, call: CallRecord, job: JobRecord | None) -> bool:
-        """Return whether the effect or step of a finished job's call, or of a direct call, is recent or unsettled."""
+    def _is_needed(self, call: CallRecord, jobs: list[Job]) -> bool:
+        """Return whether the effect or step of a call is recent or unsettled. `jobs` has the call's job, if any."""
         if self._changed_at(call) > self._scope.cutoff:
             return True
         state = self._state_of(call)
         if state is None or not isinstance(state.record, EffectEntry):
             return False
-        has_late_success = any(_has_row_in(late, store.LATE_SUCCESSES) for late in self._late_events(call))
-        if has_late_success or resuming.is_resend_due(call, state):
-            return True
-        entry = state.record
-        is_unresolved = _has_row_in(state, store.UNRESOLVED)
-        if entry.phase is not records.FAILED or call.resend:
-            return is_unresolved or ledger.is_open(state)
-        if job is None:  # A lookup has found the failure, so the caller has not seen it.
-            return entry.via is records.VIA_RECONCILE or ledger.is_open(state)
-        if job.status == "cancelled" and ledger.is_open(state):
-            # No operator is asked about it. Another caller may retry it, and must then see when its window opened.
-            return _is_shared(call) and entry.at > self._scope.forget_cutoff
-        return ledger.is_open(state)
+        # Another caller may retry what a cancelled job has left, and must then see when its window opened.
+        may_be_retried = _is_shared(call) and ledger.is_open(state) and state.record.at > self._scope.forget_cutoff
+        return (
+            may_be_retried
+            or needed.is_unsettled(state, [call], jobs)
+            or needed.has_late_success(self._late_events(call))
+        )
 
     def _delete_calls(self, calls: list[tuple[Call, int]]) -> None:
         """Delete calls, each given with the time at which its caller finished."""
@@ -235,14 +225,14 @@ class Expiry:
         reader, names = self._deletion.reader, {job.stream for job in jobs}
         if not names:
             return {}
-        cursors = [saved for saved in read_cursors(reader) if not saved.name.startswith(reading.CURSOR_PREFIX)]
+        cursors = read_cursors(reader)
         tables = (store.EPOCHS, store.STREAMS, store.SNAPSHOTS)
         rows = reading.get_all(reader, [table + name.encode() for name in names for table in tables])
         streams = {}
         for name in names:
             epoch_row, last, snapshot = (rows[table + name.encode()] for table in tables)
             epoch = epoch_of(epoch_row)
-            consumed = min((saved.cursor for saved in cursors if saved.stream in (None, name)), default=TIME_MAX)
+            consumed = min((saved.cursor for saved in needed.cursors_of(cursors, name)), default=TIME_MAX)
             if snapshot or self._scope.has_reducer:
                 consumed = 0
             streams[name] = _Stream(epoch, last.position if last else 0, max(consumed, epoch.start, epoch.floor))
@@ -262,7 +252,7 @@ class Expiry:
         markers: dict[int, list[JobRecord]] = defaultdict(list)
         for job in expired:
             markers[job.operation].append(job)
-            deletion.forbid_new_rows(_user_prefixes(job)[0])
+            deletion.forbid_new_rows(needed.user_prefixes(job)[0])
             deletion.put(store.WATCHED + key_of(job), None)
             self._delete_if_present(_labels_key(job))
         deletion.forbid_new_rows(store.HANDLERS, [store.HANDLERS + name.encode() for name in self._handlers])
@@ -319,28 +309,17 @@ class Expiry:
         """Return whether `Journal.recover` or an operator still needs an operation for a low-level effect."""
         scope, record = self._scope, operation.record
         if scope.unsettled is None:
-            scope.unsettled = _read_unsettled(self._deletion.reader)
+            unsettled: dict[object, set[bytes]] = defaultdict(set)
+            for position, key, _ in needed.effects_needing_operations(self._deletion.reader):
+                for link in (position, decode_key(key)[:3]):  # the start of `Committed.effect_key`
+                    unsettled[link].add(key)
+            scope.unsettled = unsettled
         links = (operation.position, (record.stream, record.epoch, record.op_id))
         return any(scope.unsettled.get(link, set()) - self._deleted_effects for link in links)
 
     def _delete_if_present(self, key: bytes) -> None:
         if row := self._deletion.row(key):
             self._deletion.delete(row)
-
-
-def _read_unsettled(reader: Reader) -> dict[object, set[bytes]]:
-    """Return the encoded keys of the unsettled effects, by the position or the identity of their operations."""
-
-    def scan(table: bytes) -> Iterator[Row[Any]]:
-        return store.scan_valid(reader, table, store.prefix_end(table))
-
-    unsettled: dict[object, set[bytes]] = defaultdict(set)
-    for row in chain(scan(store.OPEN), scan(store.UNRESOLVED)):
-        for link in (row.record.operation, decode_key(row.record.key)[:3]):  # the start of `Committed.effect_key`
-            unsettled[link].add(row.record.key)
-    for row in scan(store.PASSED):
-        unsettled[int.from_bytes(row.key[1:9])].add(row.value)
-    return unsettled
 
 
 def _marker(job: JobRecord, finished_at: int) -> JobRecord:
@@ -372,10 +351,6 @@ def _may_have_run(state: Row[Any]) -> bool:
     return state.record.phase is not records.CLEARED and ledger.may_have_happened(state.record)
 
 
-def _has_row_in(row: Row[Any], table: bytes) -> bool:
-    return any(key.startswith(table) for key in store.index_keys(row.record))
-
-
 def _state_keys(call: CallRecord) -> tuple[bytes, ...]:
     """Return the keys of the rows of which an effect or step has at most one. The first is that of its result."""
     if call.kind == "effect":
@@ -390,13 +365,6 @@ def _late_prefix(call: CallRecord) -> bytes:
 
 def _callers_prefix(call: CallRecord) -> bytes:
     return CALLERS + callee_key(call.kind, call.key)
-
-
-def _user_prefixes(job: JobRecord) -> tuple[bytes, bytes]:
-    """Return the prefixes of the calls that wait for a job, and of those that enqueue its operation in each replay."""
-    return CALLERS + callee_key("watch", key_of(job)), CALLERS + callee_key(
-        "submit", encode_key((job.stream, job.op_id))
-    )
 
 
 def _identity_key(job: JobRecord) -> bytes:

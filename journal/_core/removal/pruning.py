@@ -9,7 +9,8 @@ from typing import Any, Final
 from journal import _store
 from journal._core import requests
 from journal._core.effects import reading as effect_reading
-from journal._core.jobs.model import reading as job_reading
+from journal._core.history import read_versions
+from journal._core.removal import needed
 from journal._core.validation import check_function, check_time
 from journal._format.records import ACCEPTED, CLEARED, EffectEntry, PrunedRecord, StepRecord
 from journal.errors import JournalFullError
@@ -82,25 +83,27 @@ def _decide_prune(
 ) -> _store.Write:
     """Return a write that prunes a batch from the start of `states`. Its `answer` is the number of states examined.
 
-    A state is skipped if it has changed or is needed by an unfinished job.
+    A state is skipped if it has changed or is still needed.
     """
     rows: list[tuple[bytes, None]] = []
     rewrites: dict[int, PrunedRecord] = {}
     examined, late_events = 0, effect_reading.read_late_events(reader)
+    duplicated = needed.duplicated_keys(reader)
     for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
         if len(rewrites) >= PRUNE_EVENTS_MAX:
             break
         examined += 1
         if current is None or current.position != state.position:
             continue
-        if job_reading.is_needed(reader, state.record):
+        kind, key = "step" if isinstance(state.record, StepRecord) else "effect", state.record.key
+        callers = needed.calling_jobs(reader, kind, key, set())
+        if (kind == "effect" and key in duplicated) or any(map(needed.is_active, callers)):
             continue
         events: list[_Prunable] = [state]
         if isinstance(state.record, EffectEntry):
-            events = list(effect_reading.read_events(reader, state))
-        if state.key.startswith(_store.EFFECTS):
-            late = [event for event in late_events if event.record.key == state.record.key]
-            events += late
+            late = [event for event in late_events if event.record.key == key]
+            events = [*effect_reading.read_events(reader, state)]
+            events += [version for event in late for version in read_versions(reader, event)]
             rows += [(key, None) for event in late for key in _store.index_keys(event.record)]
         rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
         if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:

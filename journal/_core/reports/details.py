@@ -19,19 +19,17 @@ from journal._core.jobs.model import reading as job_reading
 from journal._core.jobs.model.reading import info_of
 from journal._core.log import tombstones
 from journal._core.log.streams import read_stream
+from journal._core.removal import needed
 from journal._core.reports.log_entries import log_entry
 from journal._core.validation import check_int
 from journal._format import job_index as keys
 from journal._format.job_index import EVENTS, JOBS, Topic
 from journal._format.records import (
     ERASED,
-    FAILED,
-    IDEMPOTENT,
     INTENT,
     STATUSES,
     UNCERTAIN,
     UNFINISHED,
-    VIA_RECONCILE,
     VIA_RESOLVE,
     CallRecord,
     EffectEntry,
@@ -79,14 +77,13 @@ def needing_attention(store: Store) -> Iterator[Row]:
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
         if entry.phase is UNCERTAIN:
-            is_needed = True
+            yield state
         elif entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner)):
-            is_needed = False
+            continue
         elif entry.key in exhausted:
-            is_needed = is_open(state)
-        else:
-            is_needed = is_stalled(store, state)
-        if is_needed:
+            if is_open(state):
+                yield state
+        elif needed.is_stalled(state, *_callers(store, entry.key)):
             yield state
 
 
@@ -102,24 +99,6 @@ def _needing_correction(store: Store) -> Iterator[Row]:
 def _has_own_effect(job: JobRecord) -> bool:
     """Return whether the key of the effect that blocks a job is in the job's own scope."""
     return has_prefix(job.effect or b"", encode_prefix((job.handler, job.epoch, job.op_id)))
-
-
-def is_stalled(reader: Reader, state: Row) -> bool:
-    """Return whether an unfinished effect needs an operator, because no job or worker will continue it.
-
-    An app's effect that certainly did not happen is not stalled if its caller received that failure. Nor is a failed
-    idempotent effect of cancelled jobs, which any later caller can retry.
-    """
-    calls, jobs = _callers(reader, state.record.key)
-    is_retryable = state.record.guarantee is IDEMPOTENT and state.record.phase is FAILED
-    if is_retryable and jobs and len(jobs) == len(calls) and all(job.record.status == "cancelled" for job in jobs):
-        return any(call.resend for call in calls)
-    if any(call.due_at is not None for call in calls) or any(
-        job.record.status in ("pending", "running", "waiting") for job in jobs
-    ):
-        return False
-    is_unseen = state.record.via is VIA_RECONCILE and any(not call.job for call in calls)
-    return not calls or is_unseen or is_open(state) or any(call.resend for call in calls)
 
 
 def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list[Row]]:

@@ -803,6 +803,30 @@ def test_job_that_is_needed_just_before_its_deletion_is_kept(
     assert admin.job("follow", "a").job.result == 1
 
 
+def test_job_that_a_known_handler_awaits_just_before_its_deletion_is_kept(
+    open_shop: OpenShop, before: Callable[..., None]
+) -> None:
+    shop, other = open_shop(), open_shop(retention=None, forget_after=None)
+    orders = other.handler()
+
+    @other.app.handler
+    def follow(_: int) -> None:
+        orders.job("a").result()
+        other.app.wait_for("go")
+
+    def start() -> None:
+        follow.submit(1, id="follow")
+        other.recover()
+
+    submit(shop.handler(), "a", "b")
+    other.recover()
+    before(deletion.Deletion, "finish", start)
+
+    shop.expire(DAY)
+
+    assert orders.job("a").result(0) == 1
+
+
 @pytest.mark.parametrize("use", ["result", "mail", "quote"])
 def test_job_is_parked_if_what_it_has_just_read_is_deleted(
     open_shop: OpenShop, before: Callable[..., None], use: str

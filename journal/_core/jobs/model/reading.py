@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -26,7 +26,7 @@ from journal._format.job_index import JOBS, job_key, key_of
 from journal._format.records import CallRecord, HandlerRow, JobRecord, JobStatus
 from journal._store import PAGE_RECORDS, Reader, Row, Store, decode_row
 from journal._support.marks import mark_misuse
-from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
+from journal.errors import JobConflictError, JobNotFoundError
 from journal.values import JobInfo
 
 CURSOR_PREFIX: Final = "handler:"
@@ -407,47 +407,6 @@ def finished_through(reader: Reader, streams: dict[str, str]) -> int:
     return min(positions) - 1
 
 
-def check_finished(reader: Reader, stream: str, through: int) -> None:
-    """Raise `InvalidCompactionError` if an unfinished job needs an operation at or before a position."""
-    streams = {name: stream for name, saved in read_handlers(reader).items() if saved.stream == stream}
-    if not streams:
-        return
-    for name, first in first_unfinished(reader, streams).items():
-        if first <= through:
-            reason = f"handler {name!r} has an unfinished job for position {first}; let it finish or cancel it"
-            raise InvalidCompactionError(stream, reason, CURSOR_PREFIX + name)
-
-
-def check_not_awaited(reader: Reader, stream: str, through: int) -> None:
-    """Raise `InvalidCompactionError` if an unfinished job has submitted or waited for a job at or before a position.
-
-    This reads the calls of all unfinished jobs, so the caller must not hold the writer lock.
-    """
-    if all(saved.stream != stream for saved in read_handlers(reader).values()):
-        return
-    epoch = epoch_of(reader.get([store.EPOCHS + stream.encode()])[0])
-    for waiter, awaited in _awaited_jobs(reader):
-        if awaited.stream == stream and max(epoch.start, epoch.floor) < awaited.operation <= through:
-            reason = (
-                f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read job {awaited.op_id!r} at position "
-                f"{awaited.operation}; let it finish or cancel it"
-            )
-            raise InvalidCompactionError(stream, reason, CURSOR_PREFIX + awaited.handler)
-
-
-def _awaited_jobs(reader: Reader) -> Iterator[tuple[JobRecord, JobRecord]]:
-    """Yield each unfinished job with each job that it has submitted or waited for."""
-    for status in records.UNFINISHED:
-        for row in store.checked(store.scan_all(reader, keys.JOB_STATUSES + keys.name_key(status))):
-            if row.record.is_new:
-                continue
-            watched = [JOBS + call.record.key for call in read_calls(reader, row.record) if call.record.kind == "watch"]
-            for awaited in chain(
-                children_of(reader, key_of(row.record)), filter(None, get_all(reader, watched).values())
-            ):
-                yield row.record, awaited.record
-
-
 def read_payloads(reader: Reader, jobs: Sequence[Row[JobRecord]]) -> list[bytes]:
     """Return the operation of each job as JSON, reading only those that the rows lack. It is empty after compaction."""
     wanted = [store.identity_key(row.record.stream, row.record.epoch, row.record.op_id) for row in jobs]
@@ -481,27 +440,6 @@ def read_waiters(reader: Reader, topic: bytes) -> list[Row[JobRecord]]:
     """Read the jobs that wait for a topic."""
     prefix = keys.waiters_prefix(topic)
     return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
-
-
-def is_needed(reader: Reader, record: records.EffectEntry | records.StepRecord) -> bool:
-    """Return whether an unfinished job will replay an effect or step."""
-    calls = read_callers(reader, "step" if isinstance(record, records.StepRecord) else "effect", record.key)
-    jobs = (reader.get([JOBS + call.record.job])[0] for call in calls)
-    return any(job and job.record.status in records.UNFINISHED for job in jobs)
-
-
-def is_active(job: JobRecord) -> bool:
-    """Return whether a job is unfinished, or a worker still has something to do for it."""
-    return job.status in records.UNFINISHED or bool(job.owner) or job.holds_order or job.cancels_children
-
-
-def find_unfinished_waiter(reader: Reader, job: JobRecord) -> JobRecord | None:
-    """Return an unfinished job that may read a job's result: its parent, or a job that has waited for it."""
-    waiters = [call.record.job for call in read_callers(reader, "watch", key_of(job))]
-    if job.parent:
-        waiters.append(job.parent)
-    rows = get_all(reader, [JOBS + key for key in waiters]).values()
-    return next((row.record for row in rows if row and row.record.status in records.UNFINISHED), None)
 
 
 def info_of(row: Row[JobRecord]) -> JobInfo:

@@ -1,0 +1,186 @@
+"""Whether an effect, step, job or operation is still needed by a job, a worker, a reader or an operator.
+
+Everything that removes records asks here, and so does the report of the effects that need an operator. The rules that
+retention applies to each record take rows instead of a `Reader`, so that it can read a whole batch at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Final
+
+from journal import _store as store
+from journal._codec.keys import encode_key
+from journal._core.effects import ledger
+from journal._core.effects.reading import checked_record, effect_key_of
+from journal._core.jobs.changes import late_outcomes, resuming
+from journal._core.jobs.model import reading
+from journal._core.log.streams import read_epoch
+from journal._format import job_index as keys, records
+from journal._format.job_index import CALLERS, JOBS, OUTER_CALLS, callee_key, key_of
+from journal._format.records import CallRecord, EffectEntry, JobRecord
+from journal._store import Reader, Row
+from journal.errors import InvalidCompactionError
+from journal.values import SavedCursor
+
+DUPLICATE: Final = "has happened twice; use `journal effects acknowledge` once you have dealt with that"
+_UNFINISHED: Final = "is unfinished; recover, resolve or clear it"
+
+
+# Effects and steps
+
+
+def is_unsettled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]]) -> bool:
+    """Return whether a worker or an operator still has to act on an effect. `jobs` are those of its `calls`.
+
+    An app's effect that certainly did not happen is settled if its caller received that failure. So is a failed
+    idempotent effect of cancelled jobs, which any later caller can retry.
+    """
+    entry = state.record
+    if not _has_row_in(state, store.OPEN, store.UNRESOLVED):
+        return any(resuming.is_resend_due(call, state) for call in calls)
+    if entry.phase is not records.FAILED or not calls or any(call.resend for call in calls):
+        return True
+    if entry.guarantee is records.IDEMPOTENT and sum(job.record.status == "cancelled" for job in jobs) == len(calls):
+        return False
+    is_unseen = entry.via is records.VIA_RECONCILE and any(not call.job for call in calls)
+    return is_unseen or ledger.is_open(state)
+
+
+def is_stalled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]]) -> bool:
+    """Return whether an effect is unsettled, and no job or worker will continue it."""
+    is_due = any(call.due_at is not None for call in calls)
+    has_job = any(job.record.status in ("pending", "running", "waiting") for job in jobs)
+    return not is_due and not has_job and is_unsettled(state, calls, jobs)
+
+
+def has_late_success(late_events: Iterable[Row[EffectEntry]]) -> bool:
+    """Return whether an app's effect has a late success that a worker must apply, or an operator acknowledge."""
+    return any(_has_row_in(late, store.LATE_SUCCESSES) for late in late_events)
+
+
+def duplicated_keys(reader: Reader) -> set[bytes]:
+    """Return the encoded keys of the known duplicates that no operator has acknowledged."""
+    return {state.record.key for _, state in late_outcomes.read_duplicates(reader)}
+
+
+def calling_jobs(reader: Reader, kind: str, encoded_key: bytes, seen: set[bytes]) -> Iterator[JobRecord]:
+    """Yield the jobs that need an effect or step while they are active: they have called it, at any depth.
+
+    The effects and steps in `seen` are skipped, and those that were examined are added to it.
+    """
+    pending = [callee_key(kind, encoded_key)]
+    while pending:
+        callee = pending.pop()
+        if callee not in seen:
+            seen.add(callee)
+            yield from _read_jobs(reader, [JOBS + call.record.job for call in _scan(reader, CALLERS + callee)])
+            pending += [link.record.outer for link in _scan(reader, OUTER_CALLS + callee)]
+
+
+# Jobs
+
+
+def is_active(job: JobRecord) -> bool:
+    """Return whether a job is unfinished, or a worker still has something to do for it."""
+    return job.status in records.UNFINISHED or bool(job.owner) or job.holds_order or job.cancels_children
+
+
+def user_prefixes(job: JobRecord) -> tuple[bytes, bytes]:
+    """Return the prefixes of the calls that wait for a job, and of those that enqueue its operation in each replay."""
+    operation = encode_key((job.stream, job.op_id))
+    return CALLERS + callee_key("watch", key_of(job)), CALLERS + callee_key("submit", operation)
+
+
+def user_keys(job: JobRecord, keys_under: Callable[[bytes], Iterable[bytes]]) -> list[bytes]:
+    """Return the row keys of the jobs that need a job while they are active. `keys_under` lists a prefix's keys."""
+    users = [JOBS + key.removeprefix(prefix) for prefix in user_prefixes(job) for key in keys_under(prefix)]
+    return [*users, JOBS + job.parent] if job.parent else users
+
+
+def find_active_user(reader: Reader, job: JobRecord) -> JobRecord | None:
+    """Return an active job that has submitted, enqueued or waited for a job, and so may read its result."""
+    users = user_keys(job, lambda prefix: [row.key for row in _scan(reader, prefix)])
+    return next(filter(is_active, _read_jobs(reader, users)), None)
+
+
+# Operations
+
+
+def cursors_of(cursors: Iterable[SavedCursor], stream: str) -> list[SavedCursor]:
+    """Return the cursors that need a stream's later operations. That of a handler may lag behind its finished jobs."""
+    own = (saved for saved in cursors if saved.stream in (None, stream))
+    return [saved for saved in own if not saved.name.startswith(reading.CURSOR_PREFIX)]
+
+
+def effects_needing_operations(
+    reader: Reader, may_be_corrupt: Callable[[bytes], bool] = lambda _: False
+) -> Iterator[tuple[int, bytes, str]]:
+    """Yield the effects for which `Journal.recover` or an operator needs an operation.
+
+    Each is `(position of the operation or 0, encoded key, error text)`. An effect whose key comes from
+    `Committed.effect_key` also needs the operation that the key names. A corrupt effect raises
+    `CorruptRecordError`, unless `may_be_corrupt` accepts its encoded key; it then counts as unfinished.
+    """
+    for row in ledger.scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN):
+        if row.problem is not None and may_be_corrupt(effect_key_of(row)):
+            yield 0, effect_key_of(row), _UNFINISHED
+        elif checked_record(row) and not ledger.is_final(row.record):
+            yield row.record.operation, row.record.key, _UNFINISHED
+        elif _has_row_in(row, store.UNRESOLVED):
+            yield row.record.operation, row.record.key, "is uncertain; resolve it"
+    for _, state in late_outcomes.read_duplicates(reader):
+        yield state.record.operation, state.record.key, DUPLICATE
+    for row in _scan(reader, store.PASSED):
+        yield int.from_bytes(row.key[1:9]), row.value, "was passed; recover the operation again"
+
+
+def check_finished(reader: Reader, stream: str, through: int) -> None:
+    """Raise `InvalidCompactionError` if an unfinished job needs an operation at or before a position."""
+    streams = {name: stream for name, saved in reading.read_handlers(reader).items() if saved.stream == stream}
+    if not streams:
+        return
+    for name, first in reading.first_unfinished(reader, streams).items():
+        if first <= through:
+            reason = f"handler {name!r} has an unfinished job for position {first}; let it finish or cancel it"
+            raise InvalidCompactionError(stream, reason, reading.CURSOR_PREFIX + name)
+
+
+def check_not_awaited(reader: Reader, stream: str, through: int) -> None:
+    """Raise `InvalidCompactionError` if an unfinished job has submitted or waited for a job at or before a position.
+
+    This reads the calls of all unfinished jobs, so the caller must not hold the writer lock.
+    """
+    if all(saved.stream != stream for saved in reading.read_handlers(reader).values()):
+        return
+    epoch = read_epoch(reader, stream)
+    for waiter, awaited in _awaited_jobs(reader):
+        if awaited.stream == stream and max(epoch.start, epoch.floor) < awaited.operation <= through:
+            reason = (
+                f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read job {awaited.op_id!r} at position "
+                f"{awaited.operation}; let it finish or cancel it"
+            )
+            raise InvalidCompactionError(stream, reason, reading.CURSOR_PREFIX + awaited.handler)
+
+
+def _awaited_jobs(reader: Reader) -> Iterator[tuple[JobRecord, JobRecord]]:
+    """Yield each unfinished job with each job that it has submitted or waited for."""
+    prefixes = [keys.JOB_STATUSES + keys.name_key(status) for status in records.UNFINISHED]
+    for job in (row.record for prefix in prefixes for row in _scan(reader, prefix) if not row.record.is_new):
+        calls = reading.read_calls(reader, job)
+        watched = reading.get_all(reader, [JOBS + call.record.key for call in calls if call.record.kind == "watch"])
+        for awaited in chain(reading.children_of(reader, key_of(job)), filter(None, watched.values())):
+            yield job, awaited.record
+
+
+def _read_jobs(reader: Reader, row_keys: list[bytes]) -> list[JobRecord]:
+    return [row.record for row in reading.get_all(reader, row_keys).values() if row]
+
+
+def _scan(reader: Reader, prefix: bytes) -> Iterator[Row]:
+    return store.checked(store.scan_all(reader, prefix))
+
+
+def _has_row_in(row: Row[EffectEntry], *tables: bytes) -> bool:
+    return any(key.startswith(tables) for key in store.index_keys(row.record))

@@ -1,0 +1,120 @@
+"""Pruning, retention, compaction, clearing and erasure agree on what an operator or a job still needs."""
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from journal import App, EffectConflictError, Intent, InvalidCompactionError, NotPerformed
+from journal.admin import Admin
+from journal.testing import ManualClock, fast_forward
+from tests.support.apps import DAY
+from tests.support.incident import Collector, report_success_late
+from tests.support.journals import leave_open
+from tests.support.mailer import BY
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def app(path: Any, clock: ManualClock) -> Iterator[App]:
+    with contextlib.closing(App(path, clock=clock, retention=DAY)) as opened:
+        yield opened
+
+
+def test_duplicate_is_pruned_only_after_it_is_acknowledged(collector: Collector) -> None:
+    key, admin, j = collector.duplicate("a"), collector.admin, collector.app.journal
+
+    assert j.prune_effects(settled_before=collector.clock.now + 1) == 0
+    assert admin.status().needs_operator
+
+    admin.acknowledge(key, **BY)
+    assert j.prune_effects(settled_before=collector.clock.now + 1) == 1
+
+
+def test_duplicate_is_cleared_only_after_it_is_acknowledged(collector: Collector) -> None:
+    key, admin, j = collector.duplicate("a"), collector.admin, collector.app.journal
+
+    with pytest.raises(EffectConflictError, match="acknowledge"):
+        j.clear_effect(key, reason="charge again")
+    assert admin.status().needs_operator
+
+    admin.acknowledge(key, **BY)
+    j.clear_effect(key, reason="charge again")
+    assert j.record(key) is None
+
+
+def test_operation_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(collector: Collector) -> None:
+    key, admin, j = collector.duplicate("a"), collector.admin, collector.app.journal
+
+    with pytest.raises(InvalidCompactionError, match="acknowledge"):
+        j.compact("collect", j.head())
+    assert admin.duplicates()[0].effect.operation == {"id": "a", "customer": "ann"}
+
+    admin.acknowledge(key, **BY)
+    assert j.compact("collect", j.head())
+
+
+def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(collector: Collector) -> None:
+    admin = collector.admin
+    collector.duplicate("a")
+    collector.park("b", failure=TimeoutError)
+    collector.collect.job("b").cancel()
+    collector.app.recover()
+
+    admin.erase_stream("collect", **BY)
+    collector.app.journal.reset("collect")
+    collector.app.journal.prune_effects(settled_before=collector.clock.now + 1)
+
+    assert (len(admin.duplicates()), len(admin.attention())) == (1, 1)
+
+
+@pytest.mark.parametrize("is_duplicate", [True, False], ids=["duplicate", "to run again"])
+def test_retention_keeps_the_operation_of_a_low_level_effect(app: App, clock: ManualClock, is_duplicate: bool) -> None:
+    @app.handler
+    def orders(number: int) -> None:
+        pass
+
+    orders.submit_all([("a", 1), ("b", 2)])
+    j = app.journal
+    first, _ = j.read("orders")
+    key = first.effect_key("mail")
+    leave_open(j, key)
+    Admin(j).resolve(key, NotPerformed("not in the provider's log"), **BY)
+    if is_duplicate:
+        j.recover(limit=1, intents=lambda order: [Intent(order.effect_key("mail"), lambda: "second")])
+        report_success_late(j, key, b'"first"')
+
+    fast_forward(app, clock, until=3 * DAY)
+
+    assert (list(app.jobs()), [order.op_id for order in j.read("orders")]) == ([], ["a"])
+
+
+def test_step_inside_an_effect_of_an_unfinished_job_is_not_pruned(app: App, clock: ManualClock) -> None:
+    failures = [NotPerformed("busy")]
+
+    @app.step(key=lambda user: user)
+    def find_customer(user: str) -> str:
+        return "cus_1"
+
+    @app.effect
+    def charge(user: str) -> str:
+        customer = find_customer(user)
+        if failures:
+            raise failures.pop()
+        return customer
+
+    @app.handler
+    def pay(user: str) -> str:
+        return charge(user)
+
+    job = pay.submit("ann", id="a")
+    app.recover()
+
+    assert app.journal.prune_effects(settled_before=clock.now + 1) == 0
+    fast_forward(app, clock, until=60)
+    assert job.result(0) == "cus_1"
