@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed, Retry
-from journal._core.jobs.changes import cancelling, endings
+from journal._core.jobs.changes import cancelling
 from journal._core.jobs.model import topics
 from journal._core.jobs.queue import intake, schedules
 from journal._core.jobs.queue.claims import Queue
@@ -17,6 +17,7 @@ from journal._core.jobs.running.calls import EffectInJob
 from journal._core.jobs.services import timers
 from journal._core.log import append
 from journal._core.reports import details
+from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY
 from tests.support.races import Races
@@ -36,7 +37,7 @@ def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app:
 
 def test_wait_all_sees_a_value_that_arrives_while_the_job_is_suspended(app: App, races: Races) -> None:
     job = app.handler(name="fulfil")(lambda _: app.wait_all("all", ["approval"])).submit(1, id="a")
-    races.before(endings, "end_quickly", lambda: job.deliver("approval"))
+    races.before(dispatcher, "end_quickly", lambda: job.deliver("approval"))
     app.recover()
 
     assert job.result(0) == ["approval"]
