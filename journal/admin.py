@@ -10,7 +10,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from journal._codec.keys import check_name, encode_key
-from journal._core.jobs.changes import cancelling, late_outcomes, messages, resuming
+from journal._core.jobs.changes import actions, cancelling, late_outcomes, messages
 from journal._core.jobs.limits import pauses
 from journal._core.jobs.model.reading import Find, JobName, find_job_at
 from journal._core.jobs.queue import schedules
@@ -229,9 +229,9 @@ class Admin:
         Pass `accept_changes=True` to let a job whose replay took another path continue on the new path. To act only if
         the job is unchanged since you read it, pass its `JobInfo.position` as `expected_position`.
         """
-        check_bool(accept_changes, "accept_changes")
-        find = _finder(handler, id, expected_position)
-        steps = resuming.retry(self._ctx, find, accept_changes=accept_changes, actor=actor, note=reason)
+        steps = actions.retry(
+            accept_changes, self._ctx, _finder(handler, id, expected_position), actor=actor, note=reason
+        )
         return self._act("retry", steps, actor, reason, handler=handler, op_id=str(id))
 
     def cancel(
@@ -252,9 +252,7 @@ class Admin:
         With `children=True`, the jobs that it submitted are cancelled too. To act only if the job is unchanged since
         you read it, pass its `JobInfo.position` as `expected_position`.
         """
-        check_bool(children, "children")
-        cancel = cancelling.cancel_with_children if children else cancelling.cancel
-        steps = cancel(self._ctx, _finder(handler, id, expected_position), reason, actor=actor)
+        steps = actions.cancel(reason, children, self._ctx, _finder(handler, id, expected_position), actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
     def preview(self, action: Literal["retry", "cancel"], **filters: Unpack[JobFilter]) -> Preview:
@@ -374,7 +372,7 @@ class Admin:
         has finished.
         """
         event = messages.new_event(self._ctx, name, value, event_id, actor=actor, note=reason)
-        steps = messages.deliver(self._ctx, _finder(handler, id, expected_position), event)
+        steps = actions.deliver(event, self._ctx, _finder(handler, id, expected_position))
         return self._act("deliver", steps, actor, reason, handler=handler, op_id=str(id), wait=name)
 
     def resolve(

@@ -17,23 +17,23 @@ import msgspec
 
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError
-from journal._core.jobs.changes import cancelling, messages, resuming
+from journal._core.jobs.changes import actions, messages
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running import waits
-from journal._core.jobs.running.actions import Action, RecordedAction
+from journal._core.jobs.running.actions import RecordedAction
 from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.submissions import Item, Submitter
 from journal._core.log import outbox
-from journal._core.requests import Read, Steps
-from journal._core.validation import check_bool, check_iterable
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_iterable
 from journal._format import job_index as keys
-from journal._format.records import CallKind, JobRecord, MessageRecord, OutboxRow
+from journal._format.records import CallKind, JobRecord, OutboxRow
 from journal._runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, Wakeup
-from journal._store import Reader, Row, Write
+from journal._store import Reader, Row
 from journal._support.marks import mark_misuse
-from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX
+from journal._support.sizes import OP_ID_BYTES_MAX
 from journal.app import context
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import Function
@@ -48,7 +48,7 @@ Result = TypeVar("Result")
 
 _Action = Callable[[Session, Execution | None, OpenCall | None], Steps[T]]
 """Returns the generator for an action. It gets the execution and the turn if a handler has asked for the action."""
-_Change = Callable[[Session, Action, reading.Find], Steps[bool]]
+_Change = Callable[[Context, reading.Find, actions.Commit], Steps[bool]]
 """Returns the generator that changes a job."""
 
 
@@ -413,10 +413,12 @@ class Job(Generic[Result]):
         open_call: OpenCall | None,
     ) -> Steps[bool]:
         event = messages.new_event(session.ctx, name, value, event_id)
-        action = Action()
-        if execution is not None and open_call is not None:
-            action = RecordedAction(execution, open_call, "deliver", self._name, event, value_type=type(value))
-        return (yield from action.run(self._apply(partial(_deliver, event), action, session, execution)))
+        change = partial(actions.deliver, event)
+        return (
+            yield from self._start_change(
+                "deliver", change, session, execution, open_call, event=event, value_type=type(value)
+            )
+        )
 
     def _outbox_entry(
         self,
@@ -442,7 +444,7 @@ class Job(Generic[Result]):
         If the job was parked because a replay took another path, pass `accept_changes=True` to let it continue on the
         new path. The effects of the old path are not undone, so check that this is safe.
         """
-        return self._change("retry", partial(_retry, accept_changes))
+        return self._change("retry", partial(actions.retry, accept_changes))
 
     @context.tracked
     async def retry_async(self, *, accept_changes: bool = False) -> bool:
@@ -450,7 +452,7 @@ class Job(Generic[Result]):
 
         This is the async form of `retry`, which describes `accept_changes`.
         """
-        return await self._change_async("retry", partial(_retry, accept_changes))
+        return await self._change_async("retry", partial(actions.retry, accept_changes))
 
     def cancel(self, reason: str = "", *, children: bool = False) -> bool:
         """Cancel the job, so that it starts no more effects. Return `False` if there was nothing to cancel.
@@ -463,7 +465,7 @@ class Job(Generic[Result]):
 
         If another job calls this, a replay of the calling job gets the recorded answer and does not cancel again.
         """
-        return self._change("cancel", partial(_cancel, reason, children))
+        return self._change("cancel", partial(actions.cancel, reason, children))
 
     @context.tracked
     async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
@@ -472,7 +474,7 @@ class Job(Generic[Result]):
         Nothing is undone. With `children=True`, the jobs that it submitted are cancelled too. This is the async form of
         `cancel`, which has the details.
         """
-        return await self._change_async("cancel", partial(_cancel, reason, children))
+        return await self._change_async("cancel", partial(actions.cancel, reason, children))
 
     def _change(self, kind: CallKind, change: _Change) -> bool:
         action = partial(self._start_change, kind, change)
@@ -494,14 +496,22 @@ class Job(Generic[Result]):
         return None
 
     def _start_change(
-        self, kind: CallKind, change: _Change, session: Session, execution: Execution | None, open_call: OpenCall | None
+        self,
+        kind: CallKind,
+        change: _Change,
+        session: Session,
+        execution: Execution | None,
+        open_call: OpenCall | None,
+        **delivered: Any,
     ) -> Steps[bool]:
-        action = Action()
-        if execution is not None and open_call is not None:
-            action = RecordedAction(execution, open_call, kind, self._name)
-        return action.run(self._apply(change, action, session, execution))
+        if execution is None or open_call is None:
+            return self._apply(change, actions.commit_unrecorded, session, execution)
+        action = RecordedAction(execution, open_call, kind, self._name, **delivered)
+        return action.run(self._apply(change, action.commit, session, execution))
 
-    def _apply(self, change: _Change, action: Action, session: Session, execution: Execution | None) -> Steps[bool]:
+    def _apply(
+        self, change: _Change, commit: actions.Commit, session: Session, execution: Execution | None
+    ) -> Steps[bool]:
         if execution is not None and execution.is_dry:
             return True
 
@@ -510,7 +520,7 @@ class Job(Generic[Result]):
                 execution.check_claim(reader.get([keys.JOBS + execution.key])[0])
             return reading.find_job(reader, self._name)
 
-        answer = yield from _with_outbox(session, self._outbox_id, partial(change, session, action, find))
+        answer = yield from _with_outbox(session, self._outbox_id, partial(change, session.ctx, find, commit))
         session.waiters.notify((self.handler, self.id))
         session.note_change()
         return answer
@@ -565,39 +575,6 @@ def job_name(opener: SessionOpener, job: Any, role: str) -> JobName:
     if job._opener is not opener:  # noqa: SLF001 - of the same module
         raise ValueError(f"{job!r} belongs to another app; let that job deliver an event instead")
     return job._name  # noqa: SLF001 - of the same module
-
-
-def _deliver(event: MessageRecord, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
-    def decide(reader: Reader) -> tuple[Write, bool]:
-        write = messages.delivery(reader, find(reader), event)
-        return write, messages.is_accepted(session.ctx, write, event)
-
-    return action.commit(decide)
-
-
-def _retry(accept_changes: Any, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
-    check_bool(accept_changes, "accept_changes")
-    at = session.ctx.now()
-
-    def decide(reader: Reader) -> tuple[Write, bool]:
-        write = resuming.retry_write(find(reader), at, accept_changes, None, None)
-        return write, bool(write.records)
-
-    return action.commit(decide)
-
-
-def _cancel(reason: Any, with_children: Any, session: Session, action: Action, find: reading.Find) -> Steps[bool]:
-    check_bool(with_children, "children")
-    reason = check_name(reason, "reason", REASON_BYTES_MAX, empty=True)
-    if with_children:
-        return cancelling.cancel_with_children(session.ctx, find, reason)
-    at = session.ctx.now()
-
-    def decide(reader: Reader) -> tuple[Write, bool]:
-        write = cancelling.cancel_write(reader, find(reader), at, reason, None)
-        return write, bool(write.records)
-
-    return action.commit(decide)
 
 
 def _advice(job: JobRecord) -> str:

@@ -12,19 +12,16 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._core.jobs.changes import cancelling, resuming
+from journal._core.jobs.changes import batches, cancelling, resuming
 from journal._core.jobs.model import reading
-from journal._core.jobs.model.reading import JobName
-from journal._core.jobs.model.states import TRANSITIONS, appended
+from journal._core.jobs.model.states import TRANSITIONS
 from journal._core.reports import search
-from journal._core.requests import Callback, Context, Read, Steps, Together
+from journal._core.requests import Context, Read, Steps
 from journal._format.records import JobRecord
-from journal._store import Decision, Reader, Row, Write
+from journal._store import Reader, Row
 from journal.values.admin import Applied, JobFilter, Preview
 
 _SHOWN_JOBS: Final = 10
-_BATCH_JOBS: Final = 64
-"""Jobs per commit. This bounds how long other writers wait."""
 
 
 def preview(reader: Reader, action: Any, filters: JobFilter, now: int) -> Preview:
@@ -63,41 +60,18 @@ def apply(
     progress: Callable[[int], object] | None,
 ) -> Steps[Applied]:
     """Change the jobs of a preview that are still as it saw them. See `Admin.apply`."""
-    names = yield Read(partial(_unchanged_jobs, planned=planned, now=ctx.now()), is_long=True)
-    own: set[int] = set()
-    changed = 0
-
-    def decide(name: JobName, at: int, reader: Reader, _: object) -> Write:
-        (row,) = reading.find_jobs(reader, [name])
-        if row is None or (row.position > planned.position and row.position not in own):
-            return Write()
-        if planned.action == "retry":
-            return resuming.retry_write(row, at, accept_changes, actor, reason)
-        return cancelling.cancel_write(reader, row, at, reason, actor)
-
-    for start in range(0, len(names), _BATCH_JOBS):
-        batch = names[start : start + _BATCH_JOBS]
-        while batch:  # Cancelling one job can wake another. That is not a change by someone else, so try it again.
-            results = yield Together([Decision(partial(decide, name, ctx.now())) for name in batch])
-            for error in results:
-                if isinstance(error, BaseException):
-                    raise error
-            written = [appended(result) for result in results]
-            own.update(row.position for rows in written for row in rows)
-            skipped = [name for name, rows in zip(batch, written, strict=True) if not rows]
-            changed += len(batch) - len(skipped)
-            batch = skipped if len(skipped) < len(batch) else []
-        if progress is not None:
-            yield Callback(progress, (min(start + _BATCH_JOBS, len(names)),))
+    jobs = yield Read(partial(_unchanged_jobs, planned=planned, now=ctx.now()), is_long=True)
+    changes: dict[str, batches.Change] = {
+        "retry": partial(resuming.retry_write, accept_changes=accept_changes, actor=actor, note=reason),
+        "cancel": partial(cancelling.cancel_write, reason=reason, actor=actor),
+    }
+    changed = yield from batches.change_all(
+        ctx, jobs, changes[planned.action], through=planned.position, progress=progress
+    )
     return Applied(changed, max(planned.count - changed, 0))
 
 
-def _unchanged_jobs(reader: Reader, planned: Preview, now: int) -> list[JobName]:
-    """Return the jobs to change, in an order in which cancelling one does not let a later one start."""
-    ranked = []
-    for row in _eligible(reader, planned.action, planned.filters, now):
-        job = row.record
-        if max(row.position, job.operation) <= planned.position and not _needs_resolution(planned.action, job):
-            holds_back_others = bool(job.order) and not job.is_behind
-            ranked.append((holds_back_others, job.operation, JobName(job.handler, job.op_id, job.epoch, job.stream)))
-    return [name for *_, name in sorted(ranked, key=lambda item: item[:2])]
+def _unchanged_jobs(reader: Reader, planned: Preview, now: int) -> list[JobRecord]:
+    rows = _eligible(reader, planned.action, planned.filters, now)
+    jobs = [row.record for row in rows if max(row.position, row.record.operation) <= planned.position]
+    return [job for job in jobs if not _needs_resolution(planned.action, job)]

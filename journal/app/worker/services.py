@@ -202,7 +202,7 @@ class Services:
 
     def poll_topics(self) -> bool:
         """Wake the jobs that wait for other code, an effect in flight, or the end of a pause or of a restore."""
-        return self._sweep(self._poller.poll())
+        return self._sweep(self._poller.poll()) or bool(self._poller.walks)
 
     def review_limits(self) -> bool:
         """Apply this app's bounds to the limits for which jobs are waiting."""

@@ -300,7 +300,7 @@ def test_job_that_changed_after_the_preview_is_skipped_and_counted(collector: Co
 def test_job_that_changes_during_a_bulk_action_is_skipped(
     collector: Collector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._core.operator.bulk._BATCH_JOBS", 1)
+    monkeypatch.setattr("journal._core.jobs.changes.batches.BATCH_JOBS", 1)
     monkeypatch.setattr("journal._core.operator.bulk._SHOWN_JOBS", 1)
     collector.park("a", "b")
     admin = collector.admin
@@ -353,7 +353,7 @@ def test_invalid_bulk_action_changes_nothing(collector: Collector) -> None:
 
 def test_error_in_a_batch_is_raised(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
     collector.park("a")
-    monkeypatch.setattr("journal._core.jobs.changes.resuming.retry_write", lambda *_: 1 / 0)
+    monkeypatch.setattr("journal._core.jobs.changes.resuming.retry_write", lambda *_, **__: 1 / 0)
 
     with pytest.raises(ZeroDivisionError):
         collector.admin.apply(collector.admin.preview("retry"), **BY)

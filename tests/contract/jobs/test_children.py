@@ -241,7 +241,7 @@ def test_worker_finishes_a_cancellation_whose_caller_died(
 ) -> None:
     family(site)
     with monkeypatch.context() as patch:
-        patch.setattr(cancelling, "cancel_descendants", raising(Boom()))
+        patch.setattr(cancelling, "change_all", raising(Boom()))
         with pytest.raises(Boom):
             site.admin.cancel("node", "r", children=True, **BY)
     site.recover()

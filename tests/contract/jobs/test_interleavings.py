@@ -73,7 +73,7 @@ def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) 
     pack = app.handler(name="pack")(lambda _: None)
     job = app.handler(name="fulfil")(lambda _: pack.submit(1, id="c", delay=DAY).result()).submit(1, id="a")
     app.recover()
-    races.after(cancelling, "_read_children", app.recover)
+    races.before(cancelling, "change_all", app.recover)
 
     assert job.cancel(children=True)
     assert [each.status for each in app.jobs()] == ["cancelled"] * 2

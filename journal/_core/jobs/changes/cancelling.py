@@ -1,27 +1,31 @@
-"""Cancelling the descendants of a job.
+"""Cancelling a job, its descendants, or the jobs of a retired handler.
 
-The job is marked in the commit that cancels it, and the mark is removed when all descendants are cancelled. If the caller
-dies in between, a worker sees the mark and continues. A cancelled job cannot submit, so its children are then final.
+A job is marked in the commit that cancels it, and the mark is removed when all descendants are cancelled. Until then a
+worker that is about to claim a descendant cancels it instead. If the caller dies, a worker sees the mark and continues.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from journal import _store as store
+from journal._core.jobs.changes import batches
+from journal._core.jobs.changes.batches import change_all
 from journal._core.jobs.changes.endings import finish
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
-from journal._core.jobs.model.states import TRANSITIONS, appended, change, combine, supersede
+from journal._core.jobs.model.states import appended, change, combine, supersede
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys, records
-from journal._format.job_index import JOBS, key_of
+from journal._format.job_index import JOBS, WAITERS, Topic, key_of
 from journal._format.records import UNFINISHED, JobRecord
 from journal._store import WATCHED, Decision, Reader, Row, SpaceClass, Write
 
 
-def cancel_with_children(ctx: Context, find: reading.Find, reason: str, *, actor: str | None = None) -> Steps[bool]:
+def cancel_with_children(ctx: Context, find: reading.Find, reason: str, actor: str | None) -> Steps[bool]:
     """Cancel a job and its descendants, and return whether any of them was unfinished. See `Job.cancel`."""
     at = ctx.now()
 
@@ -29,39 +33,73 @@ def cancel_with_children(ctx: Context, find: reading.Find, reason: str, *, actor
         row = find(reader)
         if row.record.status not in UNFINISHED:
             return supersede(row, at, cancels_children=True, note=reason)
-        write = combine(cancellation(reader, row, at, reason=reason, actor=actor, cancels_children=True))
+        write = cancel_write(reader, row, at, reason=reason, actor=actor, cancels_children=True)
         write.answer = True
         return write
 
     receipt = yield Decision(decide)
-    count = yield from cancel_descendants(ctx, appended(receipt)[0].record)
-    return bool(receipt.write.answer or count)
+    walk = Walk(ctx, appended(receipt)[0].record)
+    while not walk.is_done:
+        yield from walk.advance()
+    return bool(receipt.write.answer or walk.count)
 
 
-def cancel_descendants(ctx: Context, root: JobRecord) -> Steps[int]:
-    """Cancel the unfinished descendants of a marked job, remove the mark, and return their number."""
+class Walk:
+    """Cancels the descendants of a marked job, a batch at a time. It must not be used again after an error.
+
+    A job can submit children until it is cancelled, so the walk is repeated until it finds only finished jobs.
+    """
+
+    def __init__(self, ctx: Context, root: JobRecord) -> None:
+        self.count = 0
+        self.is_done = False
+        self._ctx = ctx
+        self._root = root
+        self._jobs = _descendants(ctx.store, root)
+        self._has_found = False
+
+    def advance(self) -> Steps[None]:
+        """Cancel the next batch, or remove the mark."""
+        ctx, root = self._ctx, self._root
+        jobs = yield Read(lambda _: list(islice(self._jobs, batches.BATCH_JOBS)), is_long=True)
+        if unfinished := [job for job in jobs if job.status in UNFINISHED]:
+            self._has_found = True
+            self.count += yield from change_all(ctx, unfinished, partial(_cancel_below, root))
+        elif not jobs and self._has_found:
+            self._jobs, self._has_found = _descendants(ctx.store, root), False
+        elif not jobs:
+            yield Decision(partial(_unmark, key_of(root), ctx.now()))
+            self.is_done = True
+
+
+def _descendants(reader: Reader, root: JobRecord) -> Iterator[JobRecord]:
+    levels = [reading.children_of(reader, key_of(root))]
+    while levels:
+        if row := next(levels[-1], None):
+            yield row.record
+            levels.append(reading.children_of(reader, key_of(row.record)))
+        else:
+            levels.pop()
+
+
+def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader, _: object) -> Write:
+    """Return the write that cancels a job if one of its ancestors is marked. It precedes the claim of a child."""
+    prefix = WAITERS + Topic.DESCENDANTS
+    marked = {key_of(row.record): row.record for row in store.scan_valid(reader, prefix, store.prefix_end(prefix))}
+    ancestor = job.parent
+    while marked and ancestor >= min(marked):  # Keys are in the order of submission.
+        if ancestor in marked and (row := reading.read_again(reader, job)):
+            return _cancel_below(marked[ancestor], reader, row, at)
+        (row,) = reader.get([JOBS + ancestor])
+        if row is None:
+            break
+        ancestor = row.record.parent
+    return Write()
+
+
+def _cancel_below(root: JobRecord, reader: Reader, row: Row[JobRecord], at: int) -> Write:
     reason = root.note if root.note is not None else root.reason
-    count, parents = 0, [key_of(root)]
-    while parents:
-        for child in (yield Read(partial(_read_children, parent=parents.pop()), is_long=True)):
-            if child.record.status in UNFINISHED:
-                receipt = yield Decision(partial(_cancel, child, reason or "", root.actor, ctx.now()))
-                count += bool(receipt.write.records)
-            parents.append(key_of(child.record))
-    yield Decision(partial(_unmark, key_of(root), ctx.now()))
-    return count
-
-
-def _read_children(reader: Reader, parent: bytes) -> list[Row[JobRecord]]:
-    return list(reading.children_of(reader, parent))
-
-
-def _cancel(child: Row[JobRecord], reason: str, actor: str | None, at: int, reader: Reader, _: object) -> Write:
-    job = child.record
-    (row,) = reading.find_jobs(reader, [reading.JobName(job.handler, job.op_id, job.epoch, job.stream)])
-    if row is None or row.record.status not in UNFINISHED:
-        return Write()
-    return combine(cancellation(reader, row, at, reason=reason, actor=actor))
+    return cancel_write(reader, row, at, reason=reason or "", actor=root.actor)
 
 
 def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
@@ -73,33 +111,20 @@ def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
     return write
 
 
-def cancellation(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) -> list[Write]:
-    """Return the writes that cancel an unfinished job. A running execution keeps its claim until it ends."""
+def cancel_write(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) -> Write:
+    """Return the write that cancels a job, unless it has finished. A running execution keeps its claim until it ends."""
     job = row.record
-    key = key_of(job)
+    if job.status not in UNFINISHED:
+        return Write()
     if job.owner:
         kept = {name: getattr(job, name) for name in ("owner", "worker", "counts", "permit", "is_isolated")}
         writes = [change(row, "cancel", at, claim=row.position, **kept, **fields)]
     else:
         writes = finish(reader, row, "cancel", at, awaited_limits=(), **fields)
-    if reader.get([WATCHED + key])[0]:
+    if reader.get([WATCHED + key_of(job)])[0]:
         writes += topics.wake_watchers(reader, job, at)
     # A full journal cannot be compacted past an unfinished job.
-    return [*writes, Write(space_class=SpaceClass.CLEANUP)]
-
-
-def cancel(ctx: Context, find: reading.Find, reason: str, *, actor: str | None = None) -> Steps[bool]:
-    """Cancel a job, and return whether it was unfinished. See `Job.cancel`."""
-    at = ctx.now()
-    receipt = yield Decision(lambda reader, _: cancel_write(reader, find(reader), at, reason, actor))
-    return bool(receipt.write.records)
-
-
-def cancel_write(reader: Reader, row: Row[JobRecord], at: int, reason: str, actor: str | None) -> Write:
-    """Return the write that cancels a job. It is empty if the job has finished."""
-    if row.record.status not in TRANSITIONS["cancel"]:
-        return Write()
-    return combine(cancellation(reader, row, at, reason=reason, actor=actor))
+    return combine([*writes, Write(space_class=SpaceClass.CLEANUP)])
 
 
 def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
@@ -117,14 +142,8 @@ def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
             )
     retirement = records.PauseRecord("handler", handler, ctx.now(), state="retired", actor=actor, note=reason)
     yield Decision(lambda reader, _: replace_pause(reader.get([keys.pause_key("handler", handler)])[0], retirement))
-
-    def unfinished(reader: Reader) -> list[reading.JobName]:
-        jobs = (row.record for row in reading.list_jobs(reader, handler, records.UNFINISHED))
-        return [reading.JobName(handler, job.op_id, job.epoch, job.stream) for job in jobs]
-
-    count = 0
-    for name in (yield Read(unfinished)):
-        count += yield from cancel(ctx, partial(reading.find_job, name=name), reason, actor=actor)
+    jobs = yield Read(lambda reader: [row.record for row in reading.list_jobs(reader, handler, UNFINISHED)])
+    count = yield from change_all(ctx, jobs, partial(cancel_write, reason=reason, actor=actor))
     removed = [(store.HANDLERS + handler.encode(), None), (reading.handler_cursor_key(handler), None)]
     yield Write(rows=removed, space_class=SpaceClass.CLEANUP)
     return count

@@ -12,7 +12,7 @@ from journal._core.jobs.model.topics import event_topic, read_sources
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import FINISHED, JobRecord, MessageRecord, OutboxRow
-from journal._store import Decision, Reader, Row, Write
+from journal._store import Reader, Row, Write
 from journal._support.sizes import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 
 
@@ -26,12 +26,6 @@ def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any)
     except ValueRejectedError as error:
         raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
     return MessageRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
-
-
-def deliver(ctx: Context, find: reading.Find, event: MessageRecord) -> Steps[bool]:
-    """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
-    receipt = yield Decision(lambda reader, _: delivery(reader, find(reader), event))
-    return is_accepted(ctx, receipt.write, event)
 
 
 def is_accepted(ctx: Context, write: Write, event: MessageRecord) -> bool:

@@ -10,30 +10,20 @@ from collections.abc import Iterable
 from journal._codec.keys import decode_key
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import TRANSITIONS, change, combine, fresh_budgets, supersede
-from journal._core.requests import Context, Steps
 from journal._format.job_index import Topic, key_of
 from journal._format.records import CallRecord, EffectEntry, JobRecord
 from journal._store import Decision, Reader, Row, Write
 from journal.errors import EffectConflictError
 
 
-def retry(
-    ctx: Context, find: reading.Find, *, accept_changes: bool = False, actor: str | None = None, note: str | None = None
-) -> Steps[bool]:
-    """Make a parked job due, and return whether it was parked. See `Job.retry`."""
-    at = ctx.now()
-    receipt = yield Decision(lambda reader, _: retry_write(find(reader), at, accept_changes, actor, note))
-    return bool(receipt.write.records)
-
-
-def retry_write(row: Row[JobRecord], at: int, accept_changes: bool, actor: str | None, note: str | None) -> Write:
+def retry_write(_: Reader, row: Row[JobRecord], at: int, *, accept_changes: bool, **author: str) -> Write:
     """Return the write that retries a job. It is empty unless the job is parked."""
     if row.record.status not in TRANSITIONS["retry"]:
         return Write()
     fields = fresh_budgets(row.record)
     if accept_changes and row.record.reason == "diverged":
         fields["path_accepted_at"] = row.position
-    return change(row, "retry", at, actor=actor, note=note, **fields)
+    return change(row, "retry", at, **author, **fields)
 
 
 def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:

@@ -135,6 +135,11 @@ def find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] |
     return [row if row and not row.record.is_expired else None for row in _find_jobs(reader, names)]
 
 
+def read_again(reader: Reader, job: JobRecord) -> Row[JobRecord] | None:
+    """Read the current state of a job, or `None` if it no longer exists."""
+    return find_jobs(reader, [JobName(job.handler, job.op_id, job.epoch, job.stream)])[0]
+
+
 def require_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord]]:
     """Act like `find_jobs`, but raise `JobNotFoundError` if a job does not exist."""
     rows = []

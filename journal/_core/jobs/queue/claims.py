@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store as store
+from journal._core.jobs.changes.cancelling import cancel_if_below_mark
 from journal._core.jobs.limits import limits
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
@@ -396,7 +397,10 @@ class Queue:
             requests.append(Decision(partial(self._claim_limited, limited, now)))
         cursors = self._cursor_writes(now) if others or requests or not is_busy else {}
         if others or requests or cursors:
-            results = yield Together([*others, *requests, *cursors.values()])
+            jobs = [choice.job.row.record for choice in choices]
+            checks = [Decision(partial(cancel_if_below_mark, job, now)) for job in jobs if job.parent]
+            results = yield Together([*others, *checks, *requests, *cursors.values()])
+            del results[len(others) : len(others) + len(checks)]  # If one has cancelled its job, the claim conflicts.
             outcome.results = results[: len(others)]
             self._note_results(outcome, results, groups, list(cursors))
         self._drop_idle_lanes()

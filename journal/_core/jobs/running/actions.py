@@ -5,48 +5,25 @@ A call is identified by its target, by the name and the ID of a delivered value,
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from journal._codec.keys import encode_key
 from journal._core.jobs.changes import messages
+from journal._core.jobs.changes.actions import Decide
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running.branches import Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
 from journal._format.records import CallKind, CallRecord, MessageRecord
-from journal._store import Decision, Reader, Write, digest
+from journal._store import Reader, Write, digest
 from journal._support.marks import mark_misuse
 from journal.errors import JobNotFoundError
-
-Decide = Callable[[Reader], tuple[Write, bool]]
-"""Returns the write for an action, and the answer. If that is false, the write is empty."""
 
 
 class _Refused(BaseException):
     """Rejects the record of a true answer, because the action has no effect."""
 
 
-class Action:
-    """An action on a job, which is not recorded because its caller is not a handler."""
-
-    def run(self, act: Steps[bool]) -> Steps[bool]:
-        """Run `act`, which carries out the action, and return the answer."""
-        return act
-
-    def commit(self, decide: Decide) -> Steps[bool]:
-        """Carry out an action that takes a single commit, and return its answer."""
-
-        def act(reader: Reader, _: object) -> Write:
-            write, answer = decide(reader)
-            write.answer = answer
-            return write
-
-        receipt = yield Decision(act)
-        return bool(receipt.write.answer)
-
-
-class RecordedAction(Action):
+class RecordedAction:
     """An action that a handler takes. `event` is the value that it delivers, if any, and has the type `value_type`."""
 
     def __init__(
@@ -99,8 +76,8 @@ class RecordedAction(Action):
         """Commit an action together with its record, so that a crash cannot separate them."""
 
         def act(reader: Reader) -> Write:
-            write, answer = decide(reader)
-            if not answer:
+            write = decide(reader)
+            if not write.answer:
                 raise _Refused
             return write
 

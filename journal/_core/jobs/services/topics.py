@@ -31,6 +31,7 @@ class TopicPoller:
     """Checks the topics that no commit announces. All jobs with one topic are checked by looking at the first.
 
     A job that waits for other code is assigned to `worker`, so that a worker with the old code does not park it again.
+    `walks` has the cancellations of descendants that the next `poll` continues, by the key of the marked job.
     """
 
     def __init__(self, app: AppContext, handlers: Mapping[str, HandlerSpec], worker: int, *, repeats: bool) -> None:
@@ -39,20 +40,24 @@ class TopicPoller:
         self._handlers = handlers
         self._worker = worker
         self._repeats = repeats
+        self.walks: dict[bytes, cancelling.Walk] = {}
         self._decoded_through: dict[str, bytes] = {}
 
     def poll(self) -> Steps[Changed]:
         """Wake the first jobs of each topic that has changed."""
         changed: Changed = []
         start = _POLLED_TOPICS
+        walks, self.walks = self.walks, {}
         while rows := (yield Read(partial(first_rows, prefix=WAITERS, limit=1, start=start))):
             prefix = rows[0].key[: keys.TOPIC_PREFIX_BYTES]
             (topic,) = (topic for topic in keys.topics_of(rows[0].record) if keys.waiters_prefix(topic) == prefix)
-            changed += yield from self._check(Topic(topic[:1]), topic[1:], prefix, rows[0].record)
+            changed += yield from self._check(Topic(topic[:1]), topic[1:], prefix, rows[0].record, walks)
             start = prefix_end(prefix)
         return changed
 
-    def _check(self, kind: Topic, subject: bytes, prefix: bytes, first: JobRecord) -> Steps[Changed]:
+    def _check(
+        self, kind: Topic, subject: bytes, prefix: bytes, first: JobRecord, walks: dict[bytes, cancelling.Walk]
+    ) -> Steps[Changed]:
         match kind:
             case Topic.END_OF_ATTEMPT:
                 state = yield Read(partial(read_effect, encoded_key=subject))
@@ -69,7 +74,10 @@ class TopicPoller:
                 if not may_still_happen((yield Read(partial(read_effect, encoded_key=subject)))):
                     return (yield from self._note_settled(prefix, kind + subject))
             case Topic.DESCENDANTS:
-                yield from cancelling.cancel_descendants(self._ctx, first)
+                walk = walks.get(subject) or cancelling.Walk(self._ctx, first)
+                yield from walk.advance()
+                if not walk.is_done:
+                    self.walks[subject] = walk
             case Topic.DECLARATION if first.handler in self._handlers and self._app.declared.issuperset(
                 first.required_declarations
             ):

@@ -1,0 +1,66 @@
+"""Delivering to, retrying and cancelling one job. `Job` and `Admin` both use these."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from journal._codec.keys import check_name
+from journal._core.jobs.changes import cancelling, messages, resuming
+from journal._core.jobs.changes.batches import Change
+from journal._core.jobs.model.reading import Find
+from journal._core.requests import Context, Steps
+from journal._core.validation import check_bool
+from journal._format.records import MessageRecord
+from journal._store import Decision, Reader, Write
+from journal._support.sizes import REASON_BYTES_MAX
+
+Decide = Callable[[Reader], Write]
+"""Returns the write for an action, with the action's `answer`. If that is false, the write is empty."""
+Commit = Callable[[Decide], Steps[bool]]
+"""Carries out an action that takes a single commit, and returns its answer."""
+
+
+def commit_unrecorded(decide: Decide) -> Steps[bool]:
+    """Commit an action whose caller is not a handler, so that no replay needs the answer."""
+    receipt = yield Decision(lambda reader, _: decide(reader))
+    return bool(receipt.write.answer)
+
+
+def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = commit_unrecorded) -> Steps[bool]:
+    """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
+
+    def decide(reader: Reader) -> Write:
+        write = messages.delivery(reader, find(reader), event)
+        write.answer = messages.is_accepted(ctx, write, event)
+        return write
+
+    return commit(decide)
+
+
+def retry(
+    accept_changes: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, **author: str
+) -> Steps[bool]:
+    """Make a parked job due, and return whether it was parked. An operator is named by `actor` and `note`."""
+    check_bool(accept_changes, "accept_changes")
+    change = partial(resuming.retry_write, accept_changes=accept_changes, **author)
+    return commit(partial(_decide, change, find, ctx.now()))
+
+
+def cancel(
+    reason: Any, children: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, actor: str | None = None
+) -> Steps[bool]:
+    """Cancel a job, and return whether there was anything to cancel. See `Job.cancel`."""
+    reason = check_name(reason, "reason", REASON_BYTES_MAX, empty=True)
+    check_bool(children, "children")
+    if children:
+        return (yield from cancelling.cancel_with_children(ctx, find, reason, actor))
+    change = partial(cancelling.cancel_write, reason=reason, actor=actor)
+    return (yield from commit(partial(_decide, change, find, ctx.now())))
+
+
+def _decide(change: Change, find: Find, at: int, reader: Reader) -> Write:
+    write = change(reader, find(reader), at)
+    write.answer = bool(write.records)
+    return write

@@ -1,0 +1,168 @@
+"""Cancelling many jobs starts none of them, whatever happens between two commits."""
+
+import contextlib
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from journal import App, JobCancelledError
+from journal._core.jobs.changes import batches, cancelling
+from journal.admin import Applied
+from tests.support.service import BY, Site
+from tests.support.stubs import Boom, raising
+from tests.support.threads import wait_until
+
+
+@pytest.fixture(autouse=True)
+def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batches, "BATCH_JOBS", 2)
+
+
+def line(site: Site) -> Callable[[], object]:
+    """Return a function that submits jobs which are behind one that waits for ever."""
+    mail = site.effect("mail")
+
+    @site.app.handler(ordered_by=lambda number: "ann")
+    def work(number: int) -> None:
+        if number == 0:
+            site.app.wait_for("approval")
+        mail()
+
+    return lambda: work.submit_all((str(number), number) for number in range(7))
+
+
+def chain(site: Site) -> Callable[[], object]:
+    """Return a function that submits jobs which each wait for another, and act if that is cancelled."""
+    mail = site.effect("mail")
+    awaited = {0: 3, 1: 0, 2: 5, 4: 1, 5: 4, 6: 2}
+
+    @site.app.handler
+    def work(number: int) -> None:
+        if number not in awaited:
+            site.app.wait_for("approval")
+        with contextlib.suppress(JobCancelledError):
+            work.job(str(awaited[number])).result()
+        mail()
+
+    return lambda: work.submit_all((str(number), number) for number in range(7))
+
+
+def tree(site: Site, submit: Callable[[], object], depth: int) -> Any:
+    """Run a job that has the jobs of `submit` as descendants, `depth` levels below it."""
+
+    @site.app.handler
+    def node(levels: int) -> None:
+        if levels > 1:
+            node.submit(levels - 1, id=str(levels - 1))
+        else:
+            submit()
+        site.app.wait_for("end")
+
+    root = node.submit(depth, id="root")
+    site.recover()
+    return root
+
+
+def cancel_and_die(root: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(cancelling, "change_all", raising(Boom()))
+        with pytest.raises(Boom):
+            root.cancel(children=True)
+
+
+def statuses(app: App) -> set[str]:
+    return {job.status for job in app.jobs()}
+
+
+@pytest.mark.parametrize("depth", [1, 2])
+@pytest.mark.parametrize("jobs", [line, chain])
+def test_worker_that_finishes_a_cancellation_starts_no_descendant(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, jobs: Any, depth: int
+) -> None:
+    cancel_and_die(tree(site, jobs(site), depth), monkeypatch)
+    site.recover()
+    assert (site.done, statuses(app)) == ([], {"cancelled"})
+
+
+@pytest.mark.parametrize("jobs", [line, chain])
+def test_bulk_cancel_starts_none_of_its_jobs(site: Site, app: App, jobs: Any) -> None:
+    jobs(site)()
+    site.recover()
+    applied = site.admin.apply(site.admin.preview("cancel"), progress=lambda _: site.recover(), **BY)
+    assert (applied, site.done, statuses(app)) == (Applied(7, 0), [], {"cancelled"})
+
+
+def test_bulk_cancel_ends_jobs_that_wait_for_each_other(site: Site, app: App) -> None:
+    mail = site.effect("mail")
+
+    @app.handler
+    def work(other: str) -> None:
+        with contextlib.suppress(JobCancelledError):
+            work.job(other).result()
+        mail()
+
+    work.submit_all([("a", "b"), ("b", "a")])
+    site.recover()
+    applied = site.admin.apply(site.admin.preview("cancel"), progress=lambda _: site.recover(), **BY)
+    assert (applied, site.done) == (Applied(2, 0), [])
+
+
+def test_bulk_cancel_frees_a_slot_only_after_its_waiters_are_cancelled(site: Site, app: App) -> None:
+    may_end, others_at_cancellation = threading.Event(), list[set[str]]()
+
+    @app.handler(limit=app.limit("exports", concurrency=1))
+    def export(number: int) -> None:
+        may_end.wait()
+
+    def note(_: int) -> None:
+        if first.info().status == "cancelled":
+            others_at_cancellation.append(statuses(app))
+
+    first = export.submit(0, id="0")
+    with app.worker():
+        try:
+            wait_until(lambda: first.info().status == "running")
+            export.submit_all((str(number), number) for number in range(1, 6))
+            site.admin.apply(site.admin.preview("cancel"), progress=note, **BY)
+        finally:
+            may_end.set()
+    assert others_at_cancellation == [{"cancelled"}]
+
+
+def test_slot_of_a_cancelled_job_goes_to_none_of_its_children(site: Site, app: App) -> None:
+    mail, exports = site.effect("mail"), app.limit("exports", concurrency=1)
+
+    @app.handler(limit=exports)
+    def page(number: int) -> None:
+        mail()
+
+    @app.handler(limit=exports)
+    def export(count: int) -> None:
+        page.submit_all((str(number), number) for number in range(count))
+        with pytest.MonkeyPatch.context() as patch:
+            cancel_and_die(export.job("a"), patch)
+
+    export.submit(9, id="a")
+    site.recover()
+    site.recover()
+    assert (site.done, statuses(app)) == ([], {"cancelled"})
+
+
+def test_worker_runs_other_jobs_while_it_cancels_a_tree(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    @app.handler
+    def remind(number: int) -> None:
+        pass
+
+    root = tree(site, lambda: [remind.submit(number, id=str(number), delay=60) for number in range(20)], 1)
+    cancel_and_die(root, monkeypatch)
+    unrelated = remind.submit(0, id="unrelated")
+    site.recover()
+
+    claim = next(
+        each for each in site.admin.job("remind", "unrelated").timeline if each.fields.get("status") == "running"
+    )
+    assert unrelated.info().status == "completed"
+    assert claim.position < remind.job("19").info().position
+    assert remind.job("19").info().status == "cancelled"
