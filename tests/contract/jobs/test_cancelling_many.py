@@ -10,6 +10,7 @@ import pytest
 from journal import App, JobCancelledError
 from journal._core.jobs.changes import batches, cancelling
 from journal.admin import Applied
+from journal.app.worker.services import Services
 from tests.support.service import BY, Site
 from tests.support.stubs import Boom, raising
 from tests.support.threads import wait_until
@@ -86,6 +87,31 @@ def test_worker_that_finishes_a_cancellation_starts_no_descendant(
     assert (site.done, statuses(app)) == ([], {"cancelled"})
 
 
+@pytest.mark.parametrize("depth", [1, 2])
+@pytest.mark.parametrize("jobs,first", [(line, "0"), (chain, "3")])
+def test_other_worker_starts_no_descendant_between_two_batches(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, jobs: Any, first: str, depth: int
+) -> None:
+    cancel_and_die(tree(site, jobs(site), depth), monkeypatch)
+    site.admin.cancel("work", first, **BY)
+    monkeypatch.setattr(Services, "poll_topics", lambda _: False)  # It does not help with the cancellation.
+    site.recover()
+    assert site.done == []
+
+
+@pytest.mark.parametrize("jobs", [line, chain])
+def test_retire_starts_none_of_its_jobs(site: Site, app: App, monkeypatch: pytest.MonkeyPatch, jobs: Any) -> None:
+    jobs(site)()
+    site.recover()
+    with monkeypatch.context() as patch:
+        patch.setattr(cancelling, "change_all", raising(Boom()))
+        with pytest.raises(Boom):
+            site.admin.retire("work", **BY)
+    site.admin.cancel("work", "0", **BY)
+    site.recover()
+    assert (site.admin.retire("work", **BY), site.done) == (6, [])
+
+
 @pytest.mark.parametrize("jobs", [line, chain])
 def test_bulk_cancel_starts_none_of_its_jobs(site: Site, app: App, jobs: Any) -> None:
     jobs(site)()
@@ -158,11 +184,11 @@ def test_worker_runs_other_jobs_while_it_cancels_a_tree(site: Site, app: App, mo
     root = tree(site, lambda: [remind.submit(number, id=str(number), delay=60) for number in range(20)], 1)
     cancel_and_die(root, monkeypatch)
     unrelated = remind.submit(0, id="unrelated")
-    site.recover()
+    with app.worker():
+        wait_until(lambda: statuses(app) == {"cancelled", "completed"})
 
     claim = next(
         each for each in site.admin.job("remind", "unrelated").timeline if each.fields.get("status") == "running"
     )
     assert unrelated.info().status == "completed"
     assert claim.position < remind.job("19").info().position
-    assert remind.job("19").info().status == "cancelled"
