@@ -26,6 +26,7 @@ from journal._format.packing import (
 from journal._format.records import (
     ACCEPTED,
     CLEARED,
+    FAILED,
     INTENT,
     LATE,
     PRECEDING,
@@ -76,7 +77,7 @@ PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncer
 UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
 LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
-LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late success that has not been applied or acknowledged
+LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
 EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
@@ -392,7 +393,7 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
             return (EFFECTS + name,)
         if phase is LATE:
             attempt = digest(record.key) + encode((record.owner, record.attempts, record.first_at))
-            if record.reason == ACCEPTED.label and record.via is VIA_RUN:
+            if record.reason in (ACCEPTED.label, FAILED.label) and record.via is VIA_RUN:
                 return LATE_OUTCOMES + attempt, LATE_SUCCESSES + attempt
             return (LATE_OUTCOMES + attempt,)
         keys = (EFFECTS + name, PHASES + bytes([phase]) + name)

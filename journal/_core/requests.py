@@ -41,7 +41,6 @@ class Context(msgspec.Struct, kw_only=True):
         postponed: Other decisions whose commit failed and has to be repeated, keyed by `id(decision)`.
         repairs: Decisions to commit whenever a remote store turns out to have lost commits.
         deliver: Returns the write that delivers an outbox entry's value to a job, at a time.
-        apply_late_failure: Extends the write of a late failure, so that the jobs which wait for its effect go on.
         polling: Lets calls of `wait` share one poll of a remote store. The entry "poller" identifies the call that
             polls, and "head" is the last position that it read.
     """
@@ -60,7 +59,6 @@ class Context(msgspec.Struct, kw_only=True):
     postponed: dict[int, Decision] = {}
     repairs: list[Decision] = []
     deliver: Callable[[Reader, OutboxRow, int], Write]
-    apply_late_failure: Callable[[Reader, Write, EffectEntry], Write]
     polling: dict[str, Any] = {}
 
 

@@ -21,7 +21,7 @@ from journal._codec.payloads import Codec
 from journal._core.effects import late
 from journal._core.effects.ledger import SETTLED, follow, phase_prefix
 from journal._core.effects.protocol import EffectCall
-from journal._core.jobs.changes import late_outcomes, messages
+from journal._core.jobs.changes import messages
 from journal._core.log import hooks
 from journal._core.requests import Context
 from journal._core.validation import check_bool, check_function, check_int, check_time
@@ -120,7 +120,6 @@ class Handle:
             now=now,
             monotonic=time.monotonic,
             deliver=messages.deliver_entry,
-            apply_late_failure=late_outcomes.apply_failure,
             redact=redact,
             grace=grace,
             run_timeout=run_timeout,

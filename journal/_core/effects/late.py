@@ -63,7 +63,6 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                     is_recorded = state and any(row.record == ending for row in read_events(reader, state))
                     if not is_recorded and not any(reader.get(_store.index_keys(event))):
                         write.records = [event]
-                        write = ctx.apply_late_failure(reader, write, ending)
         write.answer = unsent
         return write
 

@@ -98,7 +98,7 @@ class Services:
             Service("held schedules", SWEEP_SECONDS, self.retry_held_schedules),
             Service("schedules", 0, self.add_ticks),
             Service("rescue", SWEEP_SECONDS, self.rescue),
-            Service("late successes", SWEEP_SECONDS, self.apply_late_successes),
+            Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes),
             Service("polled topics", SWEEP_SECONDS, self.poll_topics),
             Service("changed limits", math.inf, self.review_limits),
             Service("removed limits and effects", 0, self.wake_stranded),
@@ -193,8 +193,8 @@ class Services:
             has_rescued |= self._sweep(permits.free_slots_of_dead_owners(session.app))
         return has_rescued
 
-    def apply_late_successes(self) -> bool:
-        """Settle the effects whose owners reported a success after they had been given up."""
+    def apply_late_outcomes(self) -> bool:
+        """Settle the effects whose owners reported an outcome after they had been given up."""
         has_applied = self._session.run(unconfirmed(late_outcomes.apply_all(self._ctx)))
         if has_applied:
             self._queue.invalidate()

@@ -329,6 +329,14 @@ def test_late_success_of_an_effect_that_ran_again_is_a_known_duplicate(
     assert (job.result(0), current.duplicates, current.needs_operator) == ("second", duplicates, bool(duplicates))
 
 
+def test_late_failure_of_an_effect_that_ran_again_is_no_duplicate(cluster: Site) -> None:
+    with cut_off(cluster, Stub(NotPerformed()), result=NotPerformed(), run_timeout=10) as job:
+        cluster.recover(after=11)
+    assert cluster.admin.duplicates() == []
+    cluster.run()
+    assert job.result(0) == "second"
+
+
 @pytest.mark.parametrize("run_timeout", [None, 10])
 def test_attempt_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site, run_timeout: Any) -> None:
     with cut_off(cluster, run_timeout=run_timeout):

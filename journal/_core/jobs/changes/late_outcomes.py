@@ -1,10 +1,8 @@
-"""Successes that their owner reported after another process had ended the attempt, as after a network partition.
+"""Outcomes that their owner reported after another process had ended the attempt, as after a network partition.
 
 Such a `LATE` event changes no phase by itself. A worker applies it to an effect of an `App` if no decision contradicts
-it. If an at-most-once effect has run again meanwhile, the event marks a *known duplicate* until an operator
+it. If an at-most-once effect has run again meanwhile, a success marks a *known duplicate* until an operator
 acknowledges it. An event that was dealt with is superseded by a copy whose `via` is not `RUN`.
-
-A late failure is applied in the commit that reports it, or not at all.
 """
 
 from __future__ import annotations
@@ -30,7 +28,7 @@ FAILURE_REASON: Final = "its owner reported late that it was not performed"
 
 
 def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
-    """Read the late successes that have not been dealt with: those of one effect, or all."""
+    """Read the late outcomes that have not been dealt with: those of one effect, or all."""
     prefix = LATE_SUCCESSES if encoded_key is None else LATE_SUCCESSES + store.digest(encoded_key)
     return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
 
@@ -39,9 +37,15 @@ def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
     """Return whether an at-most-once effect may have run again since the attempt whose success arrived late."""
     if late.guarantee is not records.AT_MOST_ONCE or state is None or state.record.phase is records.CLEARED:
         return False
-    entry = state.record
-    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (late.owner, late.attempts, late.first_at)
-    return not is_same_attempt and ledger.may_have_happened(entry)
+    return _is_success(late) and not _is_same_attempt(late, state.record) and ledger.may_have_happened(state.record)
+
+
+def _is_success(late: EffectEntry) -> bool:
+    return late.reason == records.ACCEPTED.label
+
+
+def _is_same_attempt(late: EffectEntry, entry: EffectEntry) -> bool:
+    return (entry.owner, entry.attempts, entry.first_at) == (late.owner, late.attempts, late.first_at)
 
 
 def read_duplicates(
@@ -67,12 +71,12 @@ def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bo
 
 
 def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
-    """Return the write that marks a late success as dealt with. The copy keeps the time of the original."""
+    """Return the write that marks a late outcome as dealt with. The copy keeps the time of the original."""
     return supersede(late, late.record.at, via=via, **fields)
 
 
 def apply_all(ctx: Context) -> Steps[bool]:
-    """Apply every late success that can be applied, and return whether there was one."""
+    """Apply every late outcome that can be applied, and return whether there was one."""
     return (yield from _apply_each(ctx, (yield Read(read_pending))))
 
 
@@ -97,37 +101,32 @@ def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object,
     if not is_app_effect or is_duplicate(late.record, state):
         return Write()
     marked = mark(late, records.VIA_RECONCILE)
-    if state is None or not _may_accept(late.record, state.record):
+    if state is not None and _may_accept(late.record, state.record):
+        entry = ledger.follow(state, records.ACCEPTED, at, records.VIA_RESOLVE, proof=late.record.proof, reason=REASON)
+    elif state is not None and _may_fail(reader, late.record, state.record):
+        entry = ledger.follow(state, records.FAILED, at, records.VIA_RESOLVE, reason=FAILURE_REASON)
+    else:
         return marked
-    entry = ledger.follow(state, records.ACCEPTED, at, records.VIA_RESOLVE, proof=late.record.proof, reason=REASON)
     write = combine([ledger.advance(state, [entry], SpaceClass.OUTCOME), marked])
     return resuming.waking_jobs(write, entry).decide(reader, cache)
 
 
 def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
-    if late.proof is None or entry.first_at != late.first_at:  # The result was rejected, or the key was cleared.
+    # A success has no proof if its result was rejected. `first_at` changes if the key is cleared.
+    if not _is_success(late) or late.proof is None or entry.first_at != late.first_at:
         return False
     if entry.phase is records.UNCERTAIN:
         return entry.via is not records.VIA_RESOLVE
     return entry.phase in (records.FAILED, records.RELEASED)
 
 
-def apply_failure(reader: Reader, write: Write, ending: EffectEntry) -> Write:
-    """Extend the write of a `LATE` event. If it proves that an effect did not happen, wake the jobs that it blocks.
+def _may_fail(reader: Reader, late: EffectEntry, entry: EffectEntry) -> bool:
+    """Return whether a late failure proves that an effect did not happen, and the effect blocks a job.
 
     Without such a job nothing would run the effect again, so it is left to an operator.
     """
-    state = ledger.read_effect(reader, ending.key)
-    if state is None or ending.phase is not records.FAILED or ending.guarantee is not records.AT_MOST_ONCE:
-        return write
-    entry = state.record
-    is_same_attempt = (entry.owner, entry.attempts, entry.first_at) == (ending.owner, ending.attempts, ending.first_at)
     is_given_up = entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE
-    has_succeeded = any(row.record.reason == records.ACCEPTED.label for row in read_late_events(reader, entry.key))
-    if not is_same_attempt or not is_given_up or has_succeeded:
-        return write
-    if not reading.read_waiters(reader, Topic.RESOLUTION + entry.key):
-        return write
-    failed = ledger.follow(state, records.FAILED, ending.at, records.VIA_RESOLVE, reason=FAILURE_REASON)
-    settled = combine([write, ledger.advance(state, [failed], SpaceClass.OUTCOME)])
-    return resuming.waking_jobs(settled, failed).decide(reader, {})
+    if late.guarantee is not records.AT_MOST_ONCE or not is_given_up or not _is_same_attempt(late, entry):
+        return False
+    has_succeeded = any(_is_success(row.record) for row in read_late_events(reader, entry.key))
+    return not has_succeeded and bool(reading.read_waiters(reader, Topic.RESOLUTION + entry.key))
