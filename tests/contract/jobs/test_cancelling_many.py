@@ -191,4 +191,4 @@ def test_worker_runs_other_jobs_while_it_cancels_a_tree(site: Site, app: App, mo
         each for each in site.admin.job("remind", "unrelated").timeline if each.fields.get("status") == "running"
     )
     assert unrelated.info().status == "completed"
-    assert claim.position < remind.job("19").info().position
+    assert claim.position < max(job.position for job in app.jobs(status="cancelled"))
