@@ -376,10 +376,7 @@ class Job(Generic[Result]):
             TypeError: The value cannot be stored.
         """
         if connection is None:
-            action = partial(self._deliver, name, value, id)
-            if (caller := self._own_scope()) and caller.execution.endings:
-                return caller.session.run(action(caller.session, caller.execution, None))
-            return _act(self._opener, action)
+            return self._change(partial(self._deliver, name, value, id), is_delivery=True)
         entry = _act(self._opener, partial(self._outbox_entry, name, value, id))
         self._opener.enqueue(connection, entry)
         return True
@@ -394,10 +391,7 @@ class Job(Generic[Result]):
         `deliver`, which has the details.
         """
         if connection is None:
-            action = partial(self._deliver, name, value, id)
-            if (caller := self._own_scope()) and caller.execution.endings:
-                return await caller.session.run_async(action(caller.session, caller.execution, None))
-            return await _act_async(self._opener, action)
+            return await self._change_async(partial(self._deliver, name, value, id), is_delivery=True)
         entry = await _act_async(self._opener, partial(self._outbox_entry, name, value, id))
         session = await self._opener.get_async()
         await session.handle.enqueue_async(connection, entry)
@@ -444,7 +438,7 @@ class Job(Generic[Result]):
         If the job was parked because a replay took another path, pass `accept_changes=True` to let it continue on the
         new path. The effects of the old path are not undone, so check that this is safe.
         """
-        return self._change("retry", partial(actions.retry, accept_changes))
+        return self._change(partial(self._start_change, "retry", partial(actions.retry, accept_changes)))
 
     @context.tracked
     async def retry_async(self, *, accept_changes: bool = False) -> bool:
@@ -452,7 +446,7 @@ class Job(Generic[Result]):
 
         This is the async form of `retry`, which describes `accept_changes`.
         """
-        return await self._change_async("retry", partial(actions.retry, accept_changes))
+        return await self._change_async(partial(self._start_change, "retry", partial(actions.retry, accept_changes)))
 
     def cancel(self, reason: str = "", *, children: bool = False) -> bool:
         """Cancel the job, so that it starts no more effects. Return `False` if there was nothing to cancel.
@@ -465,7 +459,7 @@ class Job(Generic[Result]):
 
         If another job calls this, a replay of the calling job gets the recorded answer and does not cancel again.
         """
-        return self._change("cancel", partial(actions.cancel, reason, children))
+        return self._change(partial(self._start_change, "cancel", partial(actions.cancel, reason, children)))
 
     @context.tracked
     async def cancel_async(self, reason: str = "", *, children: bool = False) -> bool:
@@ -474,24 +468,29 @@ class Job(Generic[Result]):
         Nothing is undone. With `children=True`, the jobs that it submitted are cancelled too. This is the async form of
         `cancel`, which has the details.
         """
-        return await self._change_async("cancel", partial(actions.cancel, reason, children))
+        return await self._change_async(
+            partial(self._start_change, "cancel", partial(actions.cancel, reason, children))
+        )
 
-    def _change(self, kind: CallKind, change: _Change) -> bool:
-        action = partial(self._start_change, kind, change)
-        if caller := self._own_scope():
+    def _change(self, action: _Action[bool], *, is_delivery: bool = False) -> bool:
+        if caller := self._own_scope(is_delivery):
             return caller.session.run(action(caller.session, caller.execution, None))
         return _act(self._opener, action)
 
-    async def _change_async(self, kind: CallKind, change: _Change) -> bool:
-        action = partial(self._start_change, kind, change)
-        if caller := self._own_scope():
+    async def _change_async(self, action: _Action[bool], *, is_delivery: bool = False) -> bool:
+        if caller := self._own_scope(is_delivery):
             return await caller.session.run_async(action(caller.session, caller.execution, None))
         return await _act_async(self._opener, action)
 
-    def _own_scope(self) -> context.JobScope | None:
-        """Return the caller's scope if it is this very job, which may change itself even while it is being suspended."""
+    def _own_scope(self, is_delivery: bool) -> context.JobScope | None:
+        """Return the caller's scope if it is this very job, which may change itself even while it is being suspended.
+
+        At other times, a delivery to itself is recorded like any other.
+        """
         caller = context.acting_scope(self._opener)
-        if caller is not None and (caller.execution.job.handler, caller.execution.job.op_id) == (self.handler, self.id):
+        if caller is None or (is_delivery and not caller.execution.endings):
+            return None
+        if (caller.execution.job.handler, caller.execution.job.op_id) == (self.handler, self.id):
             return caller
         return None
 

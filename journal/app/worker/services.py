@@ -195,7 +195,7 @@ class Services:
 
     def apply_late_outcomes(self) -> bool:
         """Settle the effects whose owners reported an outcome after they had been given up."""
-        has_applied = self._session.run(unconfirmed(late_outcomes.apply_all(self._ctx)))
+        has_applied = self._session.run(unconfirmed(late_outcomes.apply(self._ctx)))
         if has_applied:
             self._queue.invalidate()
         return has_applied

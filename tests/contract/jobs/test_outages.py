@@ -20,8 +20,8 @@ from journal import (
     Retry,
     Uncertain,
 )
-from journal._core.jobs.changes import late_outcomes
 from journal._store import OwnerStatus
+from journal.app.worker.services import Services
 from tests.support.apps import Crash
 from tests.support.postgres import free_port
 from tests.support.service import BY, COMPLETED, Site, status
@@ -301,7 +301,7 @@ def test_late_success_settles_an_effect_whose_worker_was_taken_for_dead(cluster:
 
 
 def test_job_applies_a_late_success_that_no_worker_has_seen(cluster: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(late_outcomes, "apply_all", lambda ctx: late_outcomes.apply_for_key(ctx, b"other"))
+    monkeypatch.setattr(Services, "apply_late_outcomes", lambda _: False)
     with cut_off(cluster, Stub(NotPerformed()), run_timeout=10) as job:
         cluster.admin.pause("effect", "charge", **BY)
         cluster.recover(after=11)

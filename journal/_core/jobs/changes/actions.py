@@ -40,7 +40,7 @@ def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = com
 
 
 def retry(
-    accept_changes: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, **author: str
+    accept_changes: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, **author: Any
 ) -> Steps[bool]:
     """Make a parked job due, and return whether it was parked. An operator is named by `actor` and `note`."""
     check_bool(accept_changes, "accept_changes")

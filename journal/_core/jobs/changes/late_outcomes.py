@@ -75,19 +75,10 @@ def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
     return supersede(late, late.record.at, via=via, **fields)
 
 
-def apply_all(ctx: Context) -> Steps[bool]:
-    """Apply every late outcome that can be applied, and return whether there was one."""
-    return (yield from _apply_each(ctx, (yield Read(read_pending))))
-
-
-def apply_for_key(ctx: Context, encoded_key: bytes) -> Steps[bool]:
-    """Act like `apply_all` for one effect."""
-    return (yield from _apply_each(ctx, (yield Read(partial(read_pending, encoded_key=encoded_key)))))
-
-
-def _apply_each(ctx: Context, pending: list[Row[EffectEntry]]) -> Steps[bool]:
+def apply(ctx: Context, encoded_key: bytes | None = None) -> Steps[bool]:
+    """Apply the late outcomes that can be applied, of one effect or of all. Return whether there was one."""
     has_applied = False
-    for late in pending:
+    for late in (yield Read(partial(read_pending, encoded_key=encoded_key))):
         decide = partial(_decide, late, ctx.now())
         if (yield Read(partial(decide, cache={}))).records:
             has_applied |= isinstance((yield Decision(decide)), store.Receipt)

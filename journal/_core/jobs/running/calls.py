@@ -160,7 +160,7 @@ class EffectInJob(AppCall):
         """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""
         ctx, job = self.call.ctx, self._execution.job
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
-            yield from late_outcomes.apply_for_key(ctx, self.call.encoded_key)
+            yield from late_outcomes.apply(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
         if mark := (yield from self.find_restore(job.root or job.operation)):
             known = self._execution.history.record_of(self._record)
