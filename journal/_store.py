@@ -2,10 +2,10 @@
 
 A store holds an append-only log and a sorted map of rows. The first byte of a row's key is its table. *Index rows* follow
 from the log by `index_keys`, so they can be verified and rebuilt. *Data rows*, such as saved cursors, are written
-explicitly. A new feature adds tables and record types here, and no methods.
+explicitly. A new feature adds tables and record types to `journal._format`, and no methods.
 """
 
-# ruff: noqa: PLC0414 - the names of `_packing` are part of this interface
+# ruff: noqa: PLC0414 - the names of `packing` and `tables` are part of this interface
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
-from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key
 from journal._format.packing import (
     DIGEST_BYTES as DIGEST_BYTES,
     TIME_MAX as TIME_MAX,
@@ -23,28 +22,40 @@ from journal._format.packing import (
     encode as encode,
     pack_u64 as pack_u64,
 )
-from journal._format.records import (
-    ACCEPTED,
-    CLEARED,
-    FAILED,
-    INTENT,
-    LATE,
-    PRECEDING,
-    RELEASED,
-    VIA_RESOLVE,
-    VIA_RUN,
-    AppRecord,
-    CompactionRecord,
-    EffectEntry,
-    ExpiredId,
-    ExpiredKey,
-    LogRecord,
-    OperationRecord,
-    ReplicaRecord,
-    ResetRecord,
-    RestoredRow,
-    StepRecord,
-    TombstoneRecord,
+from journal._format.records import LogRecord, OperationRecord, RestoredRow
+from journal._format.tables import (
+    CURSORS as CURSORS,
+    DATA_TABLES as DATA_TABLES,
+    DELETIONS as DELETIONS,
+    EFFECT_NAMES as EFFECT_NAMES,
+    EFFECTS as EFFECTS,
+    EPOCHS as EPOCHS,
+    HANDLERS as HANDLERS,
+    IDENTITIES as IDENTITIES,
+    INDEX_TABLES as INDEX_TABLES,
+    LATE_OUTCOMES as LATE_OUTCOMES,
+    LATE_SUCCESSES as LATE_SUCCESSES,
+    META as META,
+    NAME_BYTES_MAX as NAME_BYTES_MAX,
+    OPEN as OPEN,
+    OUTBOX as OUTBOX,
+    PASSED as PASSED,
+    PHASES as PHASES,
+    PRUNED as PRUNED,
+    REFUSED as REFUSED,
+    REPLICAS as REPLICAS,
+    SNAPSHOTS as SNAPSHOTS,
+    STEPS as STEPS,
+    STREAMS as STREAMS,
+    UNRESOLVED as UNRESOLVED,
+    WATCHED as WATCHED,
+    WORKERS as WORKERS,
+    identity_key as identity_key,
+    index_keys as index_keys,
+    replica_key as replica_key,
+    shorten as shorten,
+    superseded as superseded,
+    tombstone_key as tombstone_key,
 )
 from journal.errors import CorruptRecordError
 from journal.values import Finding
@@ -57,63 +68,6 @@ if TYPE_CHECKING:
 else:
     Record_co = TypeVar("Record_co", covariant=True)
 
-# Data tables.
-META: Final = b"\x01"
-CURSORS: Final = b"\x02"  # name -> CursorRow
-SNAPSHOTS: Final = b"\x03"  # stream -> SnapshotRow
-DELETIONS: Final = b"\x04"  # stream -> DeletionRow
-PASSED: Final = b"\x05"  # position of an operation + key -> the encoded key of the effect that `recover` passed
-HANDLERS: Final = b"\x06"  # name -> HandlerRow
-WORKERS: Final = b"\x07"  # random ID -> WorkerRow
-EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> EffectRow
-WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it
-OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
-REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
-
-# Index tables. Those that most commits touch sort last, so that they share a page with each other.
-STEPS: Final = b"\x20"  # key -> StepRecord
-PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncertain or cleared
-# The tables 0x22 to 0x2d and 0x31 to 0x3e are those of `_job_keys`.
-UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
-LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
-EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
-LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
-IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
-EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
-REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
-STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
-PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
-OPEN: Final = b"\x70"  # key -> the last event, while the intent is open
-
-DATA_TABLES: Final = {
-    META: "meta",
-    CURSORS: "cursors",
-    SNAPSHOTS: "snapshots",
-    DELETIONS: "deletions",
-    PASSED: "passed",
-    HANDLERS: "handlers",
-    WORKERS: "workers",
-    EFFECT_NAMES: "effect_names",
-    WATCHED: "watched",
-    OUTBOX: "outbox",
-    REFUSED: "refused",
-}
-INDEX_TABLES: Final = {
-    STEPS: "steps",
-    PHASES: "phases",
-    **JOB_TABLES,
-    LATE_SUCCESSES: "late_successes",
-    UNRESOLVED: "unresolved",
-    LATE_OUTCOMES: "late_outcomes",
-    EFFECTS: "effects",
-    IDENTITIES: "identities",
-    EPOCHS: "epochs",
-    REPLICAS: "replicas",
-    STREAMS: "streams",
-    PRUNED: "pruned",
-    OPEN: "open",
-}
-
 CLOSED: Final = "it was closed"
 """The `closed_reason` of a store that has not failed."""
 
@@ -121,8 +75,6 @@ RESTORED_KEY: Final = META + b"restored"
 MISSING: Final = "it is missing from the log"
 """The `problem` of a row whose record does not exist."""
 
-NAME_BYTES_MAX: Final = 480
-"""The longest name that a row key holds in full. With a digest and a short prefix it fits LMDB's limit of 511 bytes."""
 PAGE_RECORDS: Final = 256
 """Records per read while iterating. Reads are short because an old snapshot keeps freed space from being reused."""
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -379,82 +331,6 @@ class Maintenance(Protocol):
 
     def rebuild(self) -> None:
         """Recreate the index rows from the log. No commit runs concurrently."""
-
-
-def index_keys(record: LogRecord) -> tuple[bytes, ...]:
-    """Return the keys of the index rows that point to a record until another record supersedes it."""
-    if isinstance(record, EffectEntry):
-        name, phase = record.key, record.phase
-        if len(name) > NAME_BYTES_MAX:
-            name = shorten(name)
-        if phase is INTENT or phase is RELEASED:
-            return (OPEN + name,)
-        if phase is ACCEPTED:
-            return (EFFECTS + name,)
-        if phase is LATE:
-            attempt = digest(record.key) + encode((record.owner, record.attempts, record.first_at))
-            if record.reason in (ACCEPTED.label, FAILED.label) and record.via is VIA_RUN:
-                return LATE_OUTCOMES + attempt, LATE_SUCCESSES + attempt
-            return (LATE_OUTCOMES + attempt,)
-        keys = (EFFECTS + name, PHASES + bytes([phase]) + name)
-        is_final = phase is CLEARED or record.via is VIA_RESOLVE or record.reason == "permanent"
-        return keys if is_final else (*keys, UNRESOLVED + name)
-    if isinstance(record, OperationRecord):
-        return (identity_key(record.stream, record.epoch, record.op_id),)
-    if isinstance(record, StepRecord):
-        return (STEPS + shorten(record.key),)
-    if isinstance(record, CompactionRecord | ResetRecord):
-        return (EPOCHS + record.stream.encode(),)
-    if isinstance(record, ReplicaRecord):
-        return (replica_key(record.stream, record.replica),)
-    if isinstance(record, AppRecord):
-        return app_keys(record)
-    if isinstance(record, TombstoneRecord):
-        oldest = record.tombstones[0]
-        by_time = TOMBSTONES + pack_u64(TIME_MAX - oldest.finished_at) + digest(tombstone_key(oldest))
-        return (*map(tombstone_key, record.tombstones), by_time)
-    return () if record.key is None else (PRUNED + record.key,)
-
-
-def tombstone_key(tombstone: ExpiredId | ExpiredKey) -> bytes:
-    """Return the key of a tombstone's row in `IDENTITIES` or `PRUNED`."""
-    if isinstance(tombstone, ExpiredKey):
-        return PRUNED + tombstone.key
-    return identity_key(tombstone.stream, tombstone.epoch, tombstone.op_id)
-
-
-def superseded(position: int, record: LogRecord) -> int:
-    """Return the position of the record that this one supersedes, or 0."""
-    previous: int = getattr(record, "previous", 0)
-    return position - 1 if previous == PRECEDING else previous
-
-
-def identity_key(stream: str, epoch: int, op_id: str) -> bytes:
-    """Return the key of an operation in `IDENTITIES`."""
-    name = f"{len(stream)}:{stream}:{epoch}:{op_id}".encode()
-    return IDENTITIES + (name if len(name) <= NAME_BYTES_MAX else shorten(name))
-
-
-def replica_key(stream: str, replica: str) -> bytes:
-    """Return the key of a replica's binding in `REPLICAS`."""
-    return REPLICAS + shorten(name_key(stream) + replica.encode())
-
-
-def shorten(name: bytes) -> bytes:
-    """Return a name that fits into a row key. Long names with a common prefix do not keep their order."""
-    return name if len(name) <= NAME_BYTES_MAX else name[:NAME_BYTES_MAX] + digest(name)
-
-
-def chain(link: bytes, position: int, record: LogRecord) -> bytes:
-    """Return a record's digest in the hash chain. `link` is the digest of the previous record, or of the journal ID."""
-    if isinstance(record, OperationRecord):
-        return digest(link + pack_u64(position) + pack_u64(record.sequence) + chained_fields(record))
-    return digest(link + pack_u64(position) + encode(record))
-
-
-def chained_fields(record: OperationRecord) -> bytes:
-    """Return the bytes of an operation that the hash chain covers, apart from its position and sequence."""
-    return encode((record.stream, record.epoch, record.op_id, record.actor, record.at, record.payload_hash))
 
 
 def prefix_end(prefix: bytes) -> bytes:

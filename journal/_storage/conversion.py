@@ -17,6 +17,7 @@ import msgspec
 
 from journal import _store
 from journal._format import records
+from journal._format.chain import chain
 from journal._storage.verify import LogItem
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 
@@ -88,7 +89,7 @@ def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[Lo
                 raise CorruptRecordError(last + 1, _store.MISSING)
             if not _follows(old_link, (position, record, body, stored)):
                 raise CorruptRecordError(position, "its digest does not follow from the previous record")
-            new_link = _store.chain(new_link, position, record)
+            new_link = chain(new_link, position, record)
             if isinstance(record, records.OperationRecord):
                 converted.append((position, record, body, new_link))
             else:
@@ -101,7 +102,7 @@ def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[Lo
 def _follows(link: bytes, item: LogItem) -> bool:
     position, record, body, stored = item
     if isinstance(record, records.OperationRecord):
-        return stored == _store.chain(link, position, record)
+        return stored == chain(link, position, record)
     if isinstance(record, records.PrunedRecord) or records.is_erased(record):  # These keep the original's digest.
         return True
     return stored == _store.digest(link + _store.pack_u64(position) + body)

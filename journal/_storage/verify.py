@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from journal import _store
 from journal._format import records
+from journal._format.chain import chain
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -90,7 +91,7 @@ class Verifier(ABC):
                 link, last = b"", position
                 continue
             if kind is records.OperationRecord:
-                expected = _store.chain(link, position, record)
+                expected = chain(link, position, record)
                 streams[record.stream] = (position, record.sequence)
                 if not record.payload:
                     self._dropped |= {} if records.is_erased(record) else {record.stream: position}

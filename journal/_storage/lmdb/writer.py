@@ -11,6 +11,7 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from journal import _store
+from journal._format.chain import chain
 from journal._format.records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
 from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
@@ -113,7 +114,7 @@ class Batch(msgspec.Struct):
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                     first_sequence = sequence + 1
                 sequence += 1
-                link = _store.chain(link, position, replace(record, sequence=sequence))
+                link = chain(link, position, replace(record, sequence=sequence))
                 body = lmdb_format.encode_json(
                     (stream, sequence, position, op_id, actor, at, Raw(record.payload), False, epoch)
                 )
@@ -126,7 +127,7 @@ class Batch(msgspec.Struct):
                     key = lmdb_format.range_prefix(stream) + place
                     changes[key] = lmdb_format.with_checksum(key, first_place)
             else:
-                link = _store.chain(link, position, record)
+                link = chain(link, position, record)
                 body = _store.encode(record)
                 if position == head or getattr(records[position - first + 1], "previous", 0) != PRECEDING:
                     for key in _store.index_keys(record):

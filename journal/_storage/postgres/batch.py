@@ -12,6 +12,7 @@ from zlib import crc32
 
 import msgspec
 
+from journal._format.chain import chained_fields
 from journal._format.records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, describe
@@ -24,7 +25,6 @@ from journal._store import (
     Receipt,
     SpaceClass,
     Write,
-    chained_fields,
     encode,
     index_keys,
     key_range,

@@ -11,10 +11,10 @@ import journal
 from journal import (
     UnsupportedFormatError,
 )
+from journal._format.chain import chain
 from journal._format.records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_records, log_key, with_checksum
 from journal._store import (
-    chain,
     digest,
     encode,
 )

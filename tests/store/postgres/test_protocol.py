@@ -14,6 +14,7 @@ import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
+from journal._format.chain import chain
 from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import (
@@ -27,7 +28,6 @@ from journal._store import (
     Reader,
     Receipt,
     Write,
-    chain,
     digest,
     scan_all,
 )

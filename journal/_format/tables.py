@@ -1,0 +1,154 @@
+"""The tables of a journal, and the index rows that follow from its log. `job_index` has those of an `App`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key
+from journal._format.packing import TIME_MAX, digest, encode, pack_u64
+from journal._format.records import (
+    ACCEPTED,
+    CLEARED,
+    FAILED,
+    INTENT,
+    LATE,
+    PRECEDING,
+    RELEASED,
+    VIA_RESOLVE,
+    VIA_RUN,
+    AppRecord,
+    CompactionRecord,
+    EffectEntry,
+    ExpiredId,
+    ExpiredKey,
+    LogRecord,
+    OperationRecord,
+    ReplicaRecord,
+    ResetRecord,
+    StepRecord,
+    TombstoneRecord,
+)
+
+# Data tables.
+META: Final = b"\x01"
+CURSORS: Final = b"\x02"  # name -> CursorRow
+SNAPSHOTS: Final = b"\x03"  # stream -> SnapshotRow
+DELETIONS: Final = b"\x04"  # stream -> DeletionRow
+PASSED: Final = b"\x05"  # position of an operation + key -> the encoded key of the effect that `recover` passed
+HANDLERS: Final = b"\x06"  # name -> HandlerRow
+WORKERS: Final = b"\x07"  # random ID -> WorkerRow
+EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> EffectRow
+WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it
+OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
+REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
+
+# Index tables. Those that most commits touch sort last, so that they share a page with each other.
+STEPS: Final = b"\x20"  # key -> StepRecord
+PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncertain or cleared
+# The tables 0x22 to 0x2d and 0x31 to 0x3e are those of `job_index`.
+UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
+LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
+EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
+LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
+IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
+EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
+REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
+STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
+PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
+OPEN: Final = b"\x70"  # key -> the last event, while the intent is open
+
+DATA_TABLES: Final = {
+    META: "meta",
+    CURSORS: "cursors",
+    SNAPSHOTS: "snapshots",
+    DELETIONS: "deletions",
+    PASSED: "passed",
+    HANDLERS: "handlers",
+    WORKERS: "workers",
+    EFFECT_NAMES: "effect_names",
+    WATCHED: "watched",
+    OUTBOX: "outbox",
+    REFUSED: "refused",
+}
+INDEX_TABLES: Final = {
+    STEPS: "steps",
+    PHASES: "phases",
+    **JOB_TABLES,
+    LATE_SUCCESSES: "late_successes",
+    UNRESOLVED: "unresolved",
+    LATE_OUTCOMES: "late_outcomes",
+    EFFECTS: "effects",
+    IDENTITIES: "identities",
+    EPOCHS: "epochs",
+    REPLICAS: "replicas",
+    STREAMS: "streams",
+    PRUNED: "pruned",
+    OPEN: "open",
+}
+
+NAME_BYTES_MAX: Final = 480
+"""The longest name that a row key holds in full. With a digest and a short prefix it fits LMDB's limit of 511 bytes."""
+
+
+def index_keys(record: LogRecord) -> tuple[bytes, ...]:
+    """Return the keys of the index rows that point to a record until another record supersedes it."""
+    if isinstance(record, EffectEntry):
+        name, phase = record.key, record.phase
+        if len(name) > NAME_BYTES_MAX:
+            name = shorten(name)
+        if phase is INTENT or phase is RELEASED:
+            return (OPEN + name,)
+        if phase is ACCEPTED:
+            return (EFFECTS + name,)
+        if phase is LATE:
+            attempt = digest(record.key) + encode((record.owner, record.attempts, record.first_at))
+            if record.reason in (ACCEPTED.label, FAILED.label) and record.via is VIA_RUN:
+                return LATE_OUTCOMES + attempt, LATE_SUCCESSES + attempt
+            return (LATE_OUTCOMES + attempt,)
+        keys = (EFFECTS + name, PHASES + bytes([phase]) + name)
+        is_final = phase is CLEARED or record.via is VIA_RESOLVE or record.reason == "permanent"
+        return keys if is_final else (*keys, UNRESOLVED + name)
+    if isinstance(record, OperationRecord):
+        return (identity_key(record.stream, record.epoch, record.op_id),)
+    if isinstance(record, StepRecord):
+        return (STEPS + shorten(record.key),)
+    if isinstance(record, CompactionRecord | ResetRecord):
+        return (EPOCHS + record.stream.encode(),)
+    if isinstance(record, ReplicaRecord):
+        return (replica_key(record.stream, record.replica),)
+    if isinstance(record, AppRecord):
+        return app_keys(record)
+    if isinstance(record, TombstoneRecord):
+        oldest = record.tombstones[0]
+        by_time = TOMBSTONES + pack_u64(TIME_MAX - oldest.finished_at) + digest(tombstone_key(oldest))
+        return (*map(tombstone_key, record.tombstones), by_time)
+    return () if record.key is None else (PRUNED + record.key,)
+
+
+def tombstone_key(tombstone: ExpiredId | ExpiredKey) -> bytes:
+    """Return the key of a tombstone's row in `IDENTITIES` or `PRUNED`."""
+    if isinstance(tombstone, ExpiredKey):
+        return PRUNED + tombstone.key
+    return identity_key(tombstone.stream, tombstone.epoch, tombstone.op_id)
+
+
+def superseded(position: int, record: LogRecord) -> int:
+    """Return the position of the record that this one supersedes, or 0."""
+    previous: int = getattr(record, "previous", 0)
+    return position - 1 if previous == PRECEDING else previous
+
+
+def identity_key(stream: str, epoch: int, op_id: str) -> bytes:
+    """Return the key of an operation in `IDENTITIES`."""
+    name = f"{len(stream)}:{stream}:{epoch}:{op_id}".encode()
+    return IDENTITIES + (name if len(name) <= NAME_BYTES_MAX else shorten(name))
+
+
+def replica_key(stream: str, replica: str) -> bytes:
+    """Return the key of a replica's binding in `REPLICAS`."""
+    return REPLICAS + shorten(name_key(stream) + replica.encode())
+
+
+def shorten(name: bytes) -> bytes:
+    """Return a name that fits into a row key. Long names with a common prefix do not keep their order."""
+    return name if len(name) <= NAME_BYTES_MAX else name[:NAME_BYTES_MAX] + digest(name)
