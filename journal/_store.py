@@ -1,7 +1,7 @@
 """The interface between the journal's rules and its stores.
 
 A store holds an append-only log and a sorted map of rows. The first byte of a row's key is its table. *Index rows* follow
-from the log by `index_keys`, so they can be verified and rebuilt. *Data rows*, such as saved cursors, are written
+from the log by `index_changes`, so they can be verified and rebuilt. *Data rows*, such as saved cursors, are written
 explicitly. A new feature adds tables and record types to `journal._format`, and no methods.
 """
 
@@ -141,8 +141,7 @@ class Write(msgspec.Struct, gc=False):
     Attributes:
         guards: Preconditions: by key, the position that an index row must have, or 0 if the row must be absent.
         records: Records to append. The store assigns positions and sequences, extends the hash chain, and puts the rows
-            of `index_keys` and `STREAMS`. Operations in one write are consecutive and belong to one stream. A record
-            that the next one supersedes (`PRECEDING`) gets no rows.
+            of `index_changes`. Operations in one write are consecutive and belong to one stream.
         rows: Data rows to put, and rows to delete (`None`). The writer deletes the index rows of superseded records.
         rewrites: Records that replace those at the given positions and keep their digests in the chain: the same record
             without content, or a `PrunedRecord`. For the latter, the store sets `first`, puts index rows, merges runs, and

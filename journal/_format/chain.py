@@ -3,14 +3,30 @@
 from __future__ import annotations
 
 from journal._format.packing import digest, encode, pack_u64
-from journal._format.records import LogRecord, OperationRecord
+from journal._format.records import LogRecord, OperationRecord, PrunedRecord, is_erased
 
 
-def chain(link: bytes, position: int, record: LogRecord) -> bytes:
-    """Return a record's digest in the hash chain. `link` is the digest of the previous record, or of the journal ID."""
+def first_link(journal_id: str) -> bytes:
+    """Return the digest that the hash chain starts with."""
+    return digest(journal_id.encode())
+
+
+def chain(link: bytes, position: int, record: LogRecord, body: bytes) -> bytes:
+    """Return a record's digest. `link` is the digest of the previous record, or `first_link`.
+
+    Except for an operation, the digest covers `body`, the stored bytes. It so stays valid when a type gains a field.
+    """
     if isinstance(record, OperationRecord):
-        return digest(link + pack_u64(position) + pack_u64(record.sequence) + chained_fields(record))
-    return digest(link + pack_u64(position) + encode(record))
+        body = pack_u64(record.sequence) + chained_fields(record)
+    return digest(link + pack_u64(position) + body)
+
+
+def follows(link: bytes, position: int, record: LogRecord, body: bytes, stored: bytes) -> bool:
+    """Return whether a record agrees with its `stored` digest. The other arguments are those of `chain`."""
+    if stored == chain(link, position, record, body):
+        return True
+    # A rewritten record keeps the digest of the original. That of an operation does not cover its payload.
+    return isinstance(record, PrunedRecord) or (is_erased(record) and not isinstance(record, OperationRecord))
 
 
 def chained_fields(record: OperationRecord) -> bytes:

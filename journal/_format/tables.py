@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key
@@ -86,8 +87,41 @@ INDEX_TABLES: Final = {
     OPEN: "open",
 }
 
+STREAM_RECORDS: Final = (OperationRecord, ResetRecord)
+"""The types of the records that have a `stream_row`."""
 NAME_BYTES_MAX: Final = 480
 """The longest name that a row key holds in full. With a digest and a short prefix it fits LMDB's limit of 511 bytes."""
+
+
+def index_changes(
+    log: Iterable[tuple[int, LogRecord]], record_at: Callable[[int], LogRecord | None] | None = None
+) -> dict[bytes, tuple[int, bytes] | None]:
+    """Return what a part of the log changes in the indexes: by key, a row's `(position, value)`, or `None` to delete it.
+
+    Args:
+        log: Consecutive records with their positions.
+        record_at: Returns a superseded record, whose rows are then deleted. A commit needs none, because its
+            `Write.rows` delete the rows of the records that are already in the log.
+    """
+    changes: dict[bytes, tuple[int, bytes] | None] = {}
+    keys: tuple[bytes, ...] = ()
+    for position, record in log:
+        if isinstance(record, STREAM_RECORDS):
+            key, value = stream_row(record)
+            changes[key] = (position, value)
+        if keys and getattr(record, "previous", 0) == PRECEDING:
+            changes.update(dict.fromkeys(keys))
+        elif record_at and (previous := superseded(position, record)) and (old := record_at(previous)):
+            changes.update(dict.fromkeys(index_keys(old)))
+        keys = index_keys(record)
+        for key in keys:
+            changes[key] = (position, b"")
+    return changes
+
+
+def stream_row(record: OperationRecord | ResetRecord) -> tuple[bytes, bytes]:
+    """Return the key and the value of the row in `STREAMS` while a record is the last of its stream."""
+    return STREAMS + record.stream.encode(), pack_u64(getattr(record, "sequence", 0))
 
 
 def index_keys(record: LogRecord) -> tuple[bytes, ...]:

@@ -17,7 +17,7 @@ import msgspec
 
 from journal import _store
 from journal._format import records
-from journal._format.chain import chain
+from journal._format.chain import chain, first_link, follows
 from journal._storage.verify import LogItem
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 
@@ -77,7 +77,7 @@ def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[Lo
 
     The old hash chain is checked, because the new one would hide a missing or altered record.
     """
-    old_link = new_link = _store.digest(journal_id.encode())
+    old_link = new_link = first_link(journal_id)
     last = 0
     for page in pages:
         converted: list[LogItem] = []
@@ -87,25 +87,16 @@ def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[Lo
                 first = record.first
             if first != last + 1:
                 raise CorruptRecordError(last + 1, _store.MISSING)
-            if not _follows(old_link, (position, record, body, stored)):
+            if not follows(old_link, position, record, body, stored):
                 raise CorruptRecordError(position, "its digest does not follow from the previous record")
-            new_link = chain(new_link, position, record)
-            if isinstance(record, records.OperationRecord):
-                converted.append((position, record, body, new_link))
-            else:
-                converted.append((position, record, _store.encode(record), new_link))
+            new_body = body
+            if not isinstance(record, records.OperationRecord):
+                new_body = _store.encode(record)
+            new_link = chain(new_link, position, record, new_body)
+            converted.append((position, record, new_body, new_link))
             old_link = stored
             last = position
         yield converted
-
-
-def _follows(link: bytes, item: LogItem) -> bool:
-    position, record, body, stored = item
-    if isinstance(record, records.OperationRecord):
-        return stored == chain(link, position, record)
-    if isinstance(record, records.PrunedRecord) or records.is_erased(record):  # These keep the original's digest.
-        return True
-    return stored == _store.digest(link + _store.pack_u64(position) + body)
 
 
 def check_finished(location: str, rows: list[_store.Row], pages: Iterable[list[LogItem]]) -> None:

@@ -15,7 +15,8 @@ from typing import Any, NoReturn
 import msgspec
 
 from journal import _store
-from journal._format.records import PRECEDING, LogRecord, OperationRecord, PrunedRecord, ResetRecord
+from journal._format.records import LogRecord, OperationRecord, PrunedRecord
+from journal._format.tables import index_changes
 from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
 from journal.errors import JournalClosedError
 from journal.values import Finding
@@ -118,12 +119,10 @@ class MemoryStore:
                 self._delete(key)
             else:
                 self._put(key, len(self._log) + len(write.records), value)
-        for record in write.records:
-            self._append(record)
+        sequence = self._append(write.records)
         if write.rewrites:
             self._rewrite(write.rewrites)
-        sequences = (record.sequence for record in self._log[first - 1 :] if isinstance(record, OperationRecord))
-        return _store.Receipt(write, first, next(sequences, 0))
+        return _store.Receipt(write, first, sequence)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
         stored, reached = {}, -1
@@ -142,23 +141,24 @@ class MemoryStore:
         for key, position in plan.rows.items():
             self._put(key, position)
 
-    def _append(self, record: LogRecord) -> None:
-        position = len(self._log) + 1
-        if isinstance(record, OperationRecord):
-            key = _store.STREAMS + record.stream.encode()
-            sequence = int.from_bytes(self._rows.get(key, (0, None))[1] or b"") + 1
-            record = msgspec.structs.replace(record, sequence=sequence)
-            self._put(key, position, _store.pack_u64(sequence))
-            self._operations[record.stream].append(position)
-            self._operations[None].append(position)
-        elif isinstance(record, ResetRecord):
-            self._put(_store.STREAMS + record.stream.encode(), position, _store.pack_u64(0))
-        elif getattr(record, "previous", 0) == PRECEDING:
-            for key in _store.index_keys(self._log[-1]):
+    def _append(self, records: Sequence[LogRecord]) -> int:
+        """Append the records of a write, and return the sequence of the first operation, or 0."""
+        head = len(self._log)
+        sequences: list[int] = []
+        for record in records:
+            self._log.append(record)
+            if isinstance(record, OperationRecord):
+                _, last = self._rows.get(_store.STREAMS + record.stream.encode(), (0, None))
+                sequences.append(int.from_bytes(last or b"") + len(sequences) + 1)
+                self._log[-1] = msgspec.structs.replace(record, sequence=sequences[-1])
+                self._operations[record.stream].append(len(self._log))
+                self._operations[None].append(len(self._log))
+        for key, row in index_changes(enumerate(self._log[head:], head + 1)).items():
+            if row is None:
                 self._delete(key)
-        self._log.append(record)
-        for key in _store.index_keys(record):
-            self._put(key, position)
+            else:
+                self._put(key, row[0], row[1] or None)
+        return min(sequences, default=0)
 
     def _row(self, key: bytes) -> _store.Row:
         position, value = self._rows[key]

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from journal._format.records import Header, MoveRow
 from journal._storage.verify import PAGE_ROWS, LogItem
-from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Row, prefix_end
+from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Row, checked, prefix_end
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from journal.values import Finding
 
@@ -83,10 +83,7 @@ def copy(source: Source, target: Target, on_progress: Callable[[int], None] = la
     for table in TABLES:
         start = table
         while rows := source.scan(start, prefix_end(table), PAGE_ROWS):
-            for row in rows:
-                if row.problem is not None:
-                    raise CorruptRecordError(row.position or None, row.problem)
-            target.put_rows([row for row in rows if row.key not in LOCAL_KEYS])
+            target.put_rows([row for row in checked(rows) if row.key not in LOCAL_KEYS])
             start = rows[-1].key + b"\x00"
 
 

@@ -13,7 +13,8 @@ from typing import Any, Final
 
 from journal import _store
 from journal._format import records
-from journal._format.chain import chain
+from journal._format.chain import first_link, follows
+from journal._format.tables import STREAM_RECORDS, stream_row
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -34,10 +35,10 @@ class Verifier(ABC):
         position: The last position that was checked.
     """
 
-    def __init__(self, first_link: bytes) -> None:
+    def __init__(self, journal_id: str) -> None:
         self.balance = 0
         self.position = 0
-        self._link = first_link
+        self._link = first_link(journal_id)
         self._dropped: dict[str, int] = {}  # by stream, the last missing payload that no compaction explains yet
 
     @abstractmethod
@@ -83,7 +84,7 @@ class Verifier(ABC):
         """Check the next page of the log, and add its index rows to `balance`."""
         link, last = self._link, self.position
         live: dict[int, tuple[bytes, ...]] = {}
-        streams: dict[str, tuple[int, int]] = {}
+        streams: dict[bytes, bytes] = {}
         for position, record, body, stored in page:
             kind = type(record)
             if kind is str:
@@ -91,37 +92,27 @@ class Verifier(ABC):
                 link, last = b"", position
                 continue
             if kind is records.OperationRecord:
-                expected = chain(link, position, record)
-                streams[record.stream] = (position, record.sequence)
                 if not record.payload:
                     self._dropped |= {} if records.is_erased(record) else {record.stream: position}
                 elif _store.digest(record.payload) != record.payload_hash:
                     yield Finding("log", position, "its payload does not match its hash")
-            elif kind is records.PrunedRecord:
-                expected = stored  # the digest of the record that it replaced
-                if record.first != last + 1:
-                    yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
-            else:
-                # Hashing the stored bytes keeps old digests valid when a record type gains a field.
-                expected = _store.digest(link + _store.pack_u64(position) + body)
-                if (previous := _store.superseded(position, record)) and live.pop(previous, None) is None:
-                    self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in self._keys_at(previous)])
-                if kind is records.ResetRecord:
-                    streams[record.stream] = (position, 0)
-                elif kind is records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
-                    self._dropped.pop(record.stream, None)
-            # An erased record keeps its old digest. That of an operation does not cover its payload.
-            if link and expected != stored and (kind is records.OperationRecord or not records.is_erased(record)):
+            elif kind is records.PrunedRecord and record.first != last + 1:
+                yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
+            elif kind is records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
+                self._dropped.pop(record.stream, None)
+            if link and not follows(link, position, record, body, stored):
                 yield Finding("log", position, "its digest does not follow from the previous record")
             link, last = stored, position
+            # Unlike `index_changes`, this counts a key twice if a record took it without superseding its holder.
+            previous = _store.superseded(position, record)
+            if previous > 0 and live.pop(previous, None) is None and (old := self.record_at(previous)):
+                self.balance -= sum([hash(key + _store.pack_u64(previous)) for key in _store.index_keys(old)])
             live[position] = _store.index_keys(record)
+            if kind in STREAM_RECORDS:
+                key, value = stream_row(record)
+                streams[key] = _store.pack_u64(position) + value
         self.balance += sum([hash(key + _store.pack_u64(position)) for position, keys in live.items() for key in keys])
-        keys = [_store.STREAMS + stream.encode() for stream in streams]
-        for key, content, (position, sequence) in zip(keys, self.contents(keys), streams.values(), strict=True):
-            if content[:8] <= _store.pack_u64(position):  # otherwise a later page accounts for the row
-                self.balance += hash(key + _store.pack_u64(position) + _store.pack_u64(sequence))
+        for (key, expected), content in zip(streams.items(), self.contents(list(streams)), strict=True):
+            if content[:8] <= expected[:8]:  # otherwise a later page accounts for the row
+                self.balance += hash(key + expected)
         self._link, self.position = link, last
-
-    def _keys_at(self, position: int) -> tuple[bytes, ...]:
-        record = self.record_at(position) if position > 0 else None
-        return () if record is None else _store.index_keys(record)

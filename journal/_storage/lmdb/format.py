@@ -15,7 +15,7 @@ import msgspec
 
 from journal import _store
 from journal._format.records import FORMAT_VERSION, Header, LogRecord, OperationRecord
-from journal.errors import UnsupportedFormatError
+from journal.errors import CorruptRecordError, UnsupportedFormatError
 
 OWNERS: Final = b"\x1f"  # owner ID -> OwnerRow
 RANGES: Final = b"\x4f"  # stream + last position of consecutive operations -> their first position
@@ -127,6 +127,14 @@ def decode_records(values: Iterable[bytes | str]) -> list[Any]:
         except DECODE_ERRORS as error:
             records.append(f"it cannot be decoded ({error})")
     return records
+
+
+def decode_record(position: int, value: bytes | str) -> Any:
+    """Act like `decode_records` for one value, but raise `CorruptRecordError` if it is unreadable."""
+    (record,) = decode_records([value])
+    if isinstance(record, str):
+        raise CorruptRecordError(position, record)
+    return record
 
 
 def decode_header(directory: str, value: bytes | None, oldest: int = FORMAT_VERSION) -> Header:

@@ -18,9 +18,7 @@ def extend(snapshot: Snapshot, stream: str, position: int) -> None:
 
 def remove(snapshot: Snapshot, position: int, operation: bytes) -> None:
     """Remove an operation that is being pruned. `operation` is its value in the log."""
-    (record,) = lmdb_format.decode_records([operation])
-    if isinstance(record, str):
-        raise CorruptRecordError(position, record)
+    record = lmdb_format.decode_record(position, operation)
     prefix = lmdb_format.range_prefix(record.stream)
     for key, value in snapshot.rows(prefix + pack_u64(position), prefix_end(prefix), 1):
         if not value:

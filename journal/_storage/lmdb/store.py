@@ -15,11 +15,12 @@ from typing import BinaryIO, Final, cast
 import lmdb
 
 from journal import _store
+from journal._format.chain import first_link
 from journal._format.records import FORMAT_VERSION, Header, MoveRow, RestoredRow
 from journal._storage.lmdb import backup, fork, locking, owners, pages, paths, vacuum, verify
 from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
 from journal._storage.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
-from journal._storage.lmdb.reader import SCAN_ROWS, Item, Snapshot
+from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.lmdb.reserve import Reserve
 from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
@@ -327,10 +328,7 @@ class LmdbStore:
 
     def count(self, prefix: bytes) -> int:
         """Return the number of rows with a prefix."""
-        count, start, end = 0, prefix, _store.prefix_end(prefix)
-        while rows := self._read(Snapshot.rows, start, end, SCAN_ROWS):
-            count, start = count + len(rows), rows[-1][0] + b"\x00"
-        return count
+        return sum(map(len, verify.row_pages(self._read, prefix, _store.prefix_end(prefix))))
 
     def sizes(self) -> tuple[int, int, int]:
         """Return the sizes in bytes of `(the memory map, all pages including free ones, the data file)`."""
@@ -405,7 +403,7 @@ class LmdbStore:
 
 def first_rows(header: Header, mark: MoveRow | None = None) -> list[Item]:
     """Return the sorted rows of an empty journal."""
-    contents = {HEADER_KEY: _store.encode(header), log_key(0): _store.digest(header.journal_id.encode())}
+    contents = {HEADER_KEY: _store.encode(header), log_key(0): first_link(header.journal_id)}
     if mark is not None:
         contents[MOVE_KEY] = _store.pack_u64(0) + _store.encode(mark)
     return [(key, with_checksum(key, content)) for key, content in sorted(contents.items())]

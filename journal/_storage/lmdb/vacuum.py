@@ -9,10 +9,13 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from journal import _store
-from journal._format.records import FORMAT_VERSION, Header, OperationRecord, ResetRecord, RestoredRow
+from journal._format.chain import first_link
+from journal._format.records import FORMAT_VERSION, Header, OperationRecord, RestoredRow
+from journal._format.tables import index_changes
 from journal._storage import conversion
 from journal._storage.lmdb import format as lmdb_format, locking, paths, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
@@ -89,7 +92,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                     _store.pack_u64(head) + _store.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
-    new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
+    new.run(put_row, lmdb_format.log_key(0), first_link(new.run(verify.journal_id)), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
 
@@ -111,7 +114,7 @@ def migrate_rows(
     conversion.check_finished(location, checked, _old_pages(old))
     header = Header(FORMAT_VERSION, header.journal_id, header.created_at)
     new.run(put_row, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
-    new.run(put_row, lmdb_format.log_key(0), new.run(verify.first_link), write=True)
+    new.run(put_row, lmdb_format.log_key(0), first_link(header.journal_id), write=True)
     for page in conversion.rechain(header.journal_id, _old_pages(old)):
         values = {
             position: lmdb_format.with_checksum(lmdb_format.log_key(position), body + link)
@@ -131,11 +134,9 @@ def _old_item(position: int, value: bytes | str) -> LogItem:
         raise CorruptRecordError(position, value)
     body = value[lmdb_format.BODY]
     if value[0] == lmdb_format.OPERATION_MARK:
-        (record,) = lmdb_format.decode_records([value])
+        record = lmdb_format.decode_record(position, value)
     else:
         record = conversion.read_record(position, body)
-    if isinstance(record, str):
-        raise CorruptRecordError(position, record)
     return position, record, body, value[lmdb_format.LINK]
 
 
@@ -145,20 +146,13 @@ def put_row(snapshot: Snapshot, key: bytes, content: bytes) -> None:
 
 
 def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
-    for (position, value), record in zip(page.items(), lmdb_format.decode_records(page.values()), strict=True):
-        if isinstance(record, str):
-            raise CorruptRecordError(position, record)
-        append_rows(snapshot, [(lmdb_format.log_key(position), value)])
-        place = _store.pack_u64(position)
-        for key in verify.keys_at(snapshot, _store.superseded(position, record)):
+    log = [(position, lmdb_format.decode_record(position, value)) for position, value in page.items()]
+    append_rows(snapshot, [(lmdb_format.log_key(position), value) for position, value in page.items()])
+    for key, row in index_changes(log, partial(verify.record_at, snapshot)).items():
+        if row is None:
             snapshot.txn.delete(key)
-        for key in _store.index_keys(record):
-            put_row(snapshot, key, place)
-        if isinstance(record, OperationRecord | ResetRecord):
-            put_row(
-                snapshot,
-                _store.STREAMS + record.stream.encode(),
-                place + _store.pack_u64(getattr(record, "sequence", 0)),
-            )
+        else:
+            put_row(snapshot, key, _store.pack_u64(row[0]) + row[1])
+    for position, record in log:
         if isinstance(record, OperationRecord):
             ranges.extend(snapshot, record.stream, position)

@@ -40,14 +40,14 @@ def require_valid(read: Read) -> None:
 
 class _Verifier(Verifier):
     def __init__(self, read: Read) -> None:
-        super().__init__(read(first_link))
+        super().__init__(read(journal_id))
         self._read = read
 
     def log_pages(self) -> Iterator[list[LogItem]]:
         return log_items(self._read)
 
     def record_at(self, position: int) -> Any:
-        return self._read(_record_at, position)
+        return self._read(record_at, position)
 
     def contents(self, keys: list[bytes]) -> Any:
         return self._read(lambda snapshot: [snapshot.txn.get(key, b"")[:-4] for key in keys])
@@ -96,7 +96,8 @@ def _operations(page: list[LogItem]) -> list[tuple[int, str]]:
     return [(position, record.stream) for position, record, _, _ in page if type(record) is records.OperationRecord]
 
 
-def _record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
+def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
+    """Return the record at a position, if it is readable."""
     (record,) = lmdb_format.decode_records([snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING])
     return None if isinstance(record, str) else record
 
@@ -111,15 +112,9 @@ def is_decodable(key: bytes, value: bytes) -> bool:
     return True
 
 
-def keys_at(snapshot: Snapshot, position: int) -> tuple[bytes, ...]:
-    """Return the index keys of the record at a position, or none if there is no readable record."""
-    record = _record_at(snapshot, position) if position > 0 else None
-    return () if record is None else _store.index_keys(record)
-
-
-def first_link(snapshot: Snapshot) -> bytes:
-    """Return the digest that the hash chain starts with."""
-    return _store.digest(lmdb_format.decode_header("", snapshot.header()).journal_id.encode())
+def journal_id(snapshot: Snapshot) -> str:
+    """Return the ID in the header."""
+    return lmdb_format.decode_header("", snapshot.header()).journal_id
 
 
 def log_pages(read: Read) -> Iterator[dict[int, Any]]:

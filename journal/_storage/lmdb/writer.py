@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._format.chain import chain
-from journal._format.records import PRECEDING, OperationRecord, PrunedRecord, ResetRecord
+from journal._format.records import OperationRecord, PrunedRecord
+from journal._format.tables import index_changes
 from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
 from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
@@ -99,42 +100,40 @@ class Batch(msgspec.Struct):
             if content and len(content) > _LARGE_BYTES:
                 self.large.append(len(changes[key]))
         log = self._log
-        first_sequence = sequence = 0
-        name = first_place = b""
+        numbered = []
+        first_sequence = sequence = first_operation = 0
         for record in records:
             position += 1
-            place = _store.pack_u64(position)
             if type(record) is OperationRecord:
-                stream, epoch, op_id = record.stream, record.epoch, record.op_id
-                actor, at, payload_hash = record.actor, record.at, record.payload_hash
+                stream = record.stream
                 if not sequence:
-                    name, first_place = stream.encode(), place
-                    key = _store.STREAMS + name
+                    key = _store.STREAMS + stream.encode()
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
-                    first_sequence = sequence + 1
+                    first_sequence, first_operation = sequence + 1, position
                 sequence += 1
-                link = chain(link, position, replace(record, sequence=sequence))
+                record = replace(record, sequence=sequence)  # noqa: PLW2901 - as it is stored
                 body = lmdb_format.encode_json(
-                    (stream, sequence, position, op_id, actor, at, Raw(record.payload), False, epoch)
+                    (
+                        stream,
+                        sequence,
+                        position,
+                        record.op_id,
+                        record.actor,
+                        record.at,
+                        Raw(record.payload),
+                        False,
+                        record.epoch,
+                    )
                 )
-                body += payload_hash
-                key = _store.identity_key(stream, epoch, op_id)
-                changes[key] = lmdb_format.with_checksum(key, place)
+                body += record.payload_hash
                 if position == head or type(records[position - first + 1]) is not OperationRecord:
-                    key, content = _store.STREAMS + name, place + _store.pack_u64(sequence)
-                    changes[key] = lmdb_format.with_checksum(key, content)
-                    key = lmdb_format.range_prefix(stream) + place
-                    changes[key] = lmdb_format.with_checksum(key, first_place)
+                    key = lmdb_format.range_prefix(stream) + _store.pack_u64(position)
+                    changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(first_operation))
             else:
-                link = chain(link, position, record)
                 body = _store.encode(record)
-                if position == head or getattr(records[position - first + 1], "previous", 0) != PRECEDING:
-                    for key in _store.index_keys(record):
-                        changes[key] = lmdb_format.with_checksum(key, place)
-                if type(record) is ResetRecord:
-                    key = _store.STREAMS + record.stream.encode()
-                    changes[key] = lmdb_format.with_checksum(key, place + _store.pack_u64(0))
+            numbered.append((position, record))
+            link = chain(link, position, record, body)
             key = lmdb_format.log_key(position)
             body = lmdb_format.with_checksum(key, body + link)
             log.append((key, body))
@@ -142,6 +141,11 @@ class Batch(msgspec.Struct):
                 self.large.append(len(body))
                 if getattr(record, "proof", None):
                     self.outcome_bytes = max(self.outcome_bytes, len(body))
+        for key, row in index_changes(numbered).items():
+            if row is None:
+                changes[key] = b""
+            else:
+                changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(row[0]) + row[1])
         self.head, self.link = head, link
         return _store.Receipt(write, first, first_sequence)
 

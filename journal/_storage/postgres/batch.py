@@ -13,7 +13,8 @@ from zlib import crc32
 import msgspec
 
 from journal._format.chain import chained_fields
-from journal._format.records import PRECEDING, LogRecord, OperationRecord, ResetRecord, kind_of
+from journal._format.records import LogRecord, OperationRecord, kind_of
+from journal._format.tables import index_changes
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, describe
 from journal._storage.postgres.reader import rows_for
@@ -26,9 +27,7 @@ from journal._store import (
     SpaceClass,
     Write,
     encode,
-    index_keys,
     key_range,
-    pack_u64,
 )
 from journal.errors import CorruptRecordError
 
@@ -294,20 +293,15 @@ def _changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], di
         else:
             changes[key] = records_before + len(write.records)
             values[key] = value
-    keys: tuple[bytes, ...] = ()
-    for number, record in enumerate(write.records, records_before + 1):
-        if type(record) is OperationRecord:
-            key = STREAMS + record.stream.encode()
-            streams[key] = streams.get(key, 0) + 1
-        elif type(record) is ResetRecord:
-            key = STREAMS + record.stream.encode()
-            changes[key] = number
-            values[key] = pack_u64(0)
-        elif keys and getattr(record, "previous", 0) == PRECEDING:
-            changes.update(dict.fromkeys(keys, _DELETE))
-        keys = index_keys(record)
-        for key in keys:
-            changes[key] = number
+    for key, row in index_changes(enumerate(write.records, records_before + 1)).items():
+        if row is None:
+            changes[key] = _DELETE
+        elif not row[1]:
+            changes[key] = row[0]
+        elif type(write.records[row[0] - records_before - 1]) is OperationRecord:  # The server counts the sequence.
+            streams[key] = list(map(type, write.records)).count(OperationRecord)
+        else:
+            changes[key], values[key] = row
     return changes, values, streams
 
 

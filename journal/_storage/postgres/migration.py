@@ -14,7 +14,8 @@ from zlib import crc32
 import msgspec
 
 from journal import _store
-from journal._format.records import OperationRecord, ResetRecord
+from journal._format.records import OperationRecord
+from journal._format.tables import index_changes
 from journal._storage import conversion, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import to_jsonb
@@ -134,20 +135,15 @@ class _Migration:
 
     def _index(self, page: list[LogItem]) -> None:
         """Put the index rows of a page of the log, and delete those of the records that it supersedes."""
-        keys = {position: _store.index_keys(record) for position, record, _, _ in page}
-        earlier = {_store.superseded(position, record) for position, record, _, _ in page} - {0, *keys}
+        log = {position: record for position, record, _, _ in page}
+        earlier = {_store.superseded(*entry) for entry in log.items()} - {0, *log}
+        known = dict(log)
         for row in self._select(f"SELECT * FROM :schema.log WHERE position = ANY (ARRAY{list(earlier)}::bigint[])"):
             converted = load_row((b"", row["position"], None, None, row["checksum"], from_hex(row["body"])))
-            keys[converted.position] = _store.index_keys(converted.record)
-        changes: dict[bytes, dict[str, Any] | None] = {}
-        for position, record, _, _ in page:
-            changes.update(dict.fromkeys(keys.get(_store.superseded(position, record), ())))
-            changes.update({key: {"position": position} for key in keys[position]})
-            if isinstance(record, OperationRecord | ResetRecord):
-                value = to_hex(_store.pack_u64(getattr(record, "sequence", 0)))
-                changes[_store.STREAMS + record.stream.encode()] = {"position": position, "value": value}
+            known[converted.position] = converted.record
+        changes = index_changes(log.items(), known.get)
         self._write(_DELETE_ROWS, [to_hex(key) for key, change in changes.items() if change is None])
-        self._write(_PUT_ROWS, [{"key": to_hex(key), **change} for key, change in changes.items() if change])
+        self._write(_PUT_ROWS, [_map_row(key, *change) for key, change in changes.items() if change])
 
     def _run_script(self, script: str) -> bytes:
         return self._connection.execute(self._address.qualify(script), None)
@@ -157,6 +153,13 @@ class _Migration:
 
     def _write(self, sql: str, values: list[Any]) -> None:
         self._connection.execute(self._address.qualify(sql), [to_jsonb(values)])
+
+
+def _map_row(key: bytes, position: int, value: bytes) -> dict[str, Any]:
+    row = {"key": to_hex(key), "position": position}
+    if value:
+        row["value"] = to_hex(value)
+    return row
 
 
 def _old_item(row: dict[str, Any]) -> LogItem:

@@ -14,7 +14,7 @@ from journal._storage.postgres.format import from_hex, log_columns, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader, encode_query
 from journal._storage.postgres.session import READ_UNCONFIRMED, ServerSession, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
-from journal._store import INDEX_TABLES, KeyRange, Row, digest, pack_u64, scan_all
+from journal._store import INDEX_TABLES, KeyRange, Row, pack_u64, scan_all
 from journal.values import Finding
 
 
@@ -71,7 +71,7 @@ class SnapshotVerifier(Verifier):
     """Verifies a snapshot. `Verifier` documents the methods."""
 
     def __init__(self, snapshot: Snapshot, journal_id: str) -> None:
-        super().__init__(digest(journal_id.encode()))
+        super().__init__(journal_id)
         self._snapshot = snapshot
 
     def log_pages(self) -> Iterator[list[LogItem]]:

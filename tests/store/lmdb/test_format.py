@@ -65,7 +65,9 @@ def test_stored_digests_follow_the_shared_chain_function(golden: Path, open_stor
     assert log[-1].position == store.head()
     for row in log:
         stored = rows[log_key(row.position)][LINK]
-        assert isinstance(row.record, PrunedRecord) or stored == chain(link, row.position, row.record)
+        assert isinstance(row.record, PrunedRecord) or stored == chain(
+            link, row.position, row.record, encode(row.record)
+        )
         link = stored
 
 

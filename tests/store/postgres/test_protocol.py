@@ -14,7 +14,7 @@ import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
-from journal._format.chain import chain
+from journal._format.chain import chain, first_link
 from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry, PrunedRecord, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import (
@@ -28,7 +28,7 @@ from journal._store import (
     Reader,
     Receipt,
     Write,
-    digest,
+    encode,
     scan_all,
 )
 from journal._support import processes
@@ -483,9 +483,9 @@ def test_each_mark_holds_the_effects_of_other_handles(open_journal: Open) -> Non
 def test_server_computes_the_same_chain_as_other_stores(open_journal: Open, postgres_url: str) -> None:
     accept(j := open_journal(), "k")
     j.append_all("s", [("1", 1), ("2", 2)])
-    link = digest(j.journal_id.encode())
+    link = first_link(j.journal_id)
 
-    expected = [(link := chain(link, row.position, row.record),) for row in j._store.read_log(0, 9)]
+    expected = [(link := chain(link, row.position, row.record, encode(row.record)),) for row in j._store.read_log(0, 9)]
 
     assert sql(postgres_url, "SELECT digest FROM log ORDER BY position") == expected
 
