@@ -403,6 +403,12 @@ def checked(rows: Iterable[Row]) -> Iterator[Row]:
         yield row
 
 
+def in_key_order(keys: Iterable[bytes], rows: Iterable[Row]) -> list[Row | None]:
+    """Return the row for each key, as `Reader.get` does. Raise `CorruptRecordError` if one of `rows` is corrupt."""
+    found = {row.key: row for row in checked(rows)}
+    return list(map(found.get, keys))
+
+
 def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
     """Act like `scan_range`, but raise `CorruptRecordError` at a corrupt row."""
     return checked(scan_range(reader, start, end, page))

@@ -127,9 +127,7 @@ def stream_row(record: OperationRecord | ResetRecord) -> tuple[bytes, bytes]:
 def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     """Return the keys of the index rows that point to a record until another record supersedes it."""
     if isinstance(record, EffectEntry):
-        name, phase = record.key, record.phase
-        if len(name) > NAME_BYTES_MAX:
-            name = shorten(name)
+        name, phase = shorten(record.key), record.phase
         if phase is INTENT or phase is RELEASED:
             return (OPEN + name,)
         if phase is ACCEPTED:
@@ -174,8 +172,7 @@ def superseded(position: int, record: LogRecord) -> int:
 
 def identity_key(stream: str, epoch: int, op_id: str) -> bytes:
     """Return the key of an operation in `IDENTITIES`."""
-    name = f"{len(stream)}:{stream}:{epoch}:{op_id}".encode()
-    return IDENTITIES + (name if len(name) <= NAME_BYTES_MAX else shorten(name))
+    return IDENTITIES + shorten(f"{len(stream)}:{stream}:{epoch}:{op_id}".encode())
 
 
 def replica_key(stream: str, replica: str) -> bytes:

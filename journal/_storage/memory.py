@@ -125,12 +125,8 @@ class MemoryStore:
         return _store.Receipt(write, first, sequence)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
-        stored, reached = {}, -1
-        for wanted in affected_positions(rewrites):
-            if wanted > reached:
-                reached, record = next(self._records(max(wanted - 1, 0)), (wanted, None))
-                if isinstance(record, PrunedRecord):
-                    stored[reached] = record
+        rows = self.read_records([each for each in affected_positions(rewrites) if 0 < each <= len(self._log)])
+        stored = {row.position: row.record for row in rows if isinstance(row.record, PrunedRecord)}
         plan = plan_rewrites(rewrites, stored, len(self._log))
         for position in [*plan.records, *plan.removed]:
             old, new = self._log[position - 1], plan.records.get(position)

@@ -29,11 +29,12 @@ Progress = Callable[[str, int | None], AbstractContextManager[Callable[[int], No
 
 
 class Source(Protocol):
-    """The methods with which a journal is read to copy it. `Reader` and `Verifier` document them."""
+    """The methods with which a journal is read to copy it. `Reader` documents the first two."""
 
     def head(self) -> int: ...
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]: ...
-    def log_pages(self) -> Iterator[list[LogItem]]: ...
+    def log_pages(self) -> Iterator[list[LogItem]]:
+        """Yield the whole log."""
 
 
 class Target(Protocol):

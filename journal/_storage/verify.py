@@ -35,15 +35,12 @@ class Verifier(ABC):
         position: The last position that was checked.
     """
 
-    def __init__(self, journal_id: str) -> None:
+    def __init__(self, journal_id: str, log_pages: Iterable[list[LogItem]]) -> None:
         self.balance = 0
         self.position = 0
         self._link = first_link(journal_id)
+        self._log_pages = log_pages
         self._dropped: dict[str, int] = {}  # by stream, the last missing payload that no compaction explains yet
-
-    @abstractmethod
-    def log_pages(self) -> Iterator[list[LogItem]]:
-        """Yield the whole log."""
 
     @abstractmethod
     def record_at(self, position: int) -> records.LogRecord | None:
@@ -75,7 +72,7 @@ class Verifier(ABC):
             yield Finding("indexes", None, "the indexes do not match the log")
 
     def _check_log(self) -> Iterator[Finding]:
-        for page in self.log_pages():
+        for page in self._log_pages:
             yield from self.check_page(page)
         for position in self._dropped.values():
             yield Finding("log", position, "its payload is missing, but no compaction dropped it")

@@ -134,17 +134,13 @@ def advance(
     if state is None:
         closed, pruned, opened = row_keys(entries[0].key)
         return _store.Write({closed: 0, pruned: 0, opened: 0}, entries, (), space_class)
-    last = state.record
-    if last.phase is records.INTENT and len(last.key) <= _store.NAME_BYTES_MAX:  # the common case of `index_keys`
-        opened = _store.OPEN + last.key
-        return _store.Write({opened: state.position}, entries, ((opened, None),), space_class)
-    keys = _store.index_keys(last)
+    keys = _store.index_keys(state.record)
     return _store.Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     """Return an effect's row keys in the tables `(EFFECTS, PRUNED, OPEN)`. At most one of these rows exists."""
-    name = encoded_key if len(encoded_key) <= _store.NAME_BYTES_MAX else _store.shorten(encoded_key)
+    name = _store.shorten(encoded_key)
     closed = _store.EFFECTS + name
     return closed, _store.PRUNED + _store.digest(closed), _store.OPEN + name
 

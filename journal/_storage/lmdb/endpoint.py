@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any, BinaryIO
@@ -33,15 +32,7 @@ class LmdbEndpoint:
 
     @cached_property
     def _store(self) -> _MovingStore:
-        return _MovingStore(
-            self.location,
-            readonly=False,
-            create=False,
-            map_size=MAP_BYTES_DEFAULT,
-            max_size=None,
-            wait_timeout=WAIT_TIMEOUT_SECONDS,
-            clock=time.time_ns,
-        )
+        return _MovingStore(self.location)
 
     def inspect(self) -> tuple[Header | None, MoveRow | None]:
         return self._store.inspect() if paths.has_journal(self.location) else (None, None)

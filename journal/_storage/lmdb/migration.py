@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import time
 from functools import partial
 
 from journal._format.records import FORMAT_VERSION
@@ -12,23 +11,14 @@ from journal._storage.lmdb import paths, vacuum
 from journal._storage.lmdb.format import decode_header
 from journal._storage.lmdb.store import LmdbStore
 from journal._storage.transfer import Progress
-from journal._support.sizes import MAP_BYTES_DEFAULT, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
+from journal._support.sizes import OLDEST_FORMAT_VERSION
 
 
 def migrate(directory: str, progress: Progress) -> int:
     """Migrate a journal unless it has the current format. Return the format that it had."""
     if not paths.has_journal(directory):
         raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
-    store = _MigratingStore(
-        directory,
-        readonly=False,
-        create=False,
-        map_size=MAP_BYTES_DEFAULT,
-        max_size=None,
-        wait_timeout=WAIT_TIMEOUT_SECONDS,
-        clock=time.time_ns,
-    )
-    with contextlib.closing(store):
+    with contextlib.closing(_MigratingStore(directory)) as store:
         return store.migrate(progress)
 
 

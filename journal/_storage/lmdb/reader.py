@@ -67,26 +67,12 @@ class Snapshot(msgspec.Struct):
         value = self.txn.get(key)
         if value is None or not lmdb_format.is_valid(key, value):
             return None
-        place = lmdb_format.LOG + value[1:8]
-        data = self.txn.get(place, b"")
-        if lmdb_format.is_valid(place, data) and data[0] != lmdb_format.OPERATION_MARK and key[0] in _RECORD_TABLES:
-            try:
-                record = lmdb_format.decode_body(data[lmdb_format.BODY])
-            except lmdb_format.DECODE_ERRORS:
-                return None
-            if getattr(record, "key", None) == key[1:]:
-                return _store.Row(key, lmdb_format.from_bytes(value[:8]), record)
         (row,) = self.load([(key, value)])
         return None if row.problem else row
 
     def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
         """Return the row for each key."""
-        rows = {}
-        for row in self.load(self.search(keys).items()):
-            if row.problem is not None:
-                raise CorruptRecordError(row.position, row.problem)
-            rows[row.key] = row
-        return list(map(rows.get, keys))
+        return _store.in_key_order(keys, self.load(self.search(keys).items()))
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
         """Return the first rows in a range."""

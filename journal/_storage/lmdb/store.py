@@ -25,6 +25,7 @@ from journal._storage.lmdb.reserve import Reserve
 from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
 from journal._support import files, locks, system
+from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal.errors import CommitFailedError, CorruptRecordError, JournalClosedError, JournalFullError
 from journal.values import Finding
 
@@ -47,12 +48,12 @@ class LmdbStore:
         self,
         directory: str,
         *,
-        readonly: bool,
-        create: bool,
-        map_size: int,
-        max_size: int | None,
-        wait_timeout: float,
-        clock: Callable[[], int],
+        readonly: bool = False,
+        create: bool = False,
+        map_size: int = MAP_BYTES_DEFAULT,
+        max_size: int | None = None,
+        wait_timeout: float = WAIT_TIMEOUT_SECONDS,
+        clock: Callable[[], int] = time.time_ns,
     ) -> None:
         self.location = directory
         self.owner = 0

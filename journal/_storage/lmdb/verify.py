@@ -40,11 +40,8 @@ def require_valid(read: Read) -> None:
 
 class _Verifier(Verifier):
     def __init__(self, read: Read) -> None:
-        super().__init__(read(journal_id))
+        super().__init__(read(journal_id), log_items(read))
         self._read = read
-
-    def log_pages(self) -> Iterator[list[LogItem]]:
-        return log_items(self._read)
 
     def record_at(self, position: int) -> Any:
         return self._read(record_at, position)
@@ -55,8 +52,9 @@ class _Verifier(Verifier):
     def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
         self.balance += sum(
             [
-                hash(lmdb_format.range_prefix(stream) + _store.pack_u64(position))
-                for position, stream in _operations(page)
+                hash(lmdb_format.range_prefix(record.stream) + _store.pack_u64(position))
+                for position, record, _, _ in page
+                if type(record) is records.OperationRecord
             ]
         )
         return super().check_page(page)
@@ -90,10 +88,6 @@ class _Verifier(Verifier):
                 for key, value in self._read(Snapshot.rows, _store.prefix_end(table), end, 1):
                     if value:
                         yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
-
-
-def _operations(page: list[LogItem]) -> list[tuple[int, str]]:
-    return [(position, record.stream) for position, record, _, _ in page if type(record) is records.OperationRecord]
 
 
 def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import lmdb
 import msgspec
-from msgspec import Raw
 from msgspec.structs import replace
 
 from journal import _store
@@ -75,9 +74,7 @@ class Batch(msgspec.Struct):
                     continue
                 known.update(snapshot.search(write.guards))
             for key, position in write.guards.items():
-                if not position and key not in known and key not in changes:
-                    continue
-                value = changes[key] if key in changes else known.get(key, b"")
+                value = changes.get(key, known.get(key, b""))
                 if lmdb_format.from_bytes(value[:8]) != position:
                     self._flush(snapshot, known)
                     self.results.append((pending, _store.Conflict(snapshot.get(list(write.guards)))))
@@ -105,30 +102,16 @@ class Batch(msgspec.Struct):
         for record in records:
             position += 1
             if type(record) is OperationRecord:
-                stream = record.stream
                 if not sequence:
-                    key = _store.STREAMS + stream.encode()
+                    key = _store.STREAMS + record.stream.encode()
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                     first_sequence, first_operation = sequence + 1, position
                 sequence += 1
                 record = replace(record, sequence=sequence)  # noqa: PLW2901 - as it is stored
-                body = lmdb_format.encode_json(
-                    (
-                        stream,
-                        sequence,
-                        position,
-                        record.op_id,
-                        record.actor,
-                        record.at,
-                        Raw(record.payload),
-                        False,
-                        record.epoch,
-                    )
-                )
-                body += record.payload_hash
+                body = _store.operation_json(position, record) + record.payload_hash
                 if position == head or type(records[position - first + 1]) is not OperationRecord:
-                    key = lmdb_format.range_prefix(stream) + _store.pack_u64(position)
+                    key = lmdb_format.range_prefix(record.stream) + _store.pack_u64(position)
                     changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(first_operation))
             else:
                 body = _store.encode(record)

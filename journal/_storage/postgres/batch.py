@@ -16,8 +16,7 @@ from journal._format.chain import chained_fields
 from journal._format.records import LogRecord, OperationRecord, kind_of
 from journal._format.tables import index_changes
 from journal._storage.postgres import binary
-from journal._storage.postgres.format import PackedRow, describe
-from journal._storage.postgres.reader import rows_for
+from journal._storage.postgres.format import PackedRow, describe, load_row
 from journal._storage.rewrites import RewritePlan
 from journal._store import (
     STREAMS,
@@ -27,6 +26,7 @@ from journal._store import (
     SpaceClass,
     Write,
     encode,
+    in_key_order,
     key_range,
 )
 from journal.errors import CorruptRecordError
@@ -343,6 +343,6 @@ def _encode_rewrites(plan: RewritePlan) -> bytes:
 
 def _conflict(write: Write, found: dict[bytes, PackedRow]) -> Conflict | CorruptRecordError:
     try:
-        return Conflict(rows_for(write.guards, [found[key] for key in write.guards if key in found]))
+        return Conflict(in_key_order(write.guards, [load_row(found[key]) for key in write.guards if key in found]))
     except CorruptRecordError as error:
         return error

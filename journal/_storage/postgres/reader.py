@@ -17,6 +17,7 @@ from journal._store import (
     LastPage,
     OperationPage,
     Row,
+    in_key_order,
     key_range,
     operation_json,
     prefix_end,
@@ -39,7 +40,7 @@ class QueryReader:
     def get(self, keys: Sequence[bytes]) -> list[Row | None]:
         if not keys:
             return []
-        return rows_for(keys, self.fetch(encode_query("get", keys=keys), map(key_range, keys)))
+        return in_key_order(keys, map(load_row, self.fetch(encode_query("get", keys=keys), map(key_range, keys))))
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
         query = encode_query("scan", low=start, high=end, count=limit)
@@ -108,16 +109,6 @@ class QueryReader:
     def _fetch_stream(self, method: str, stream: str, position: int, limit: int) -> Any:
         query = encode_query(method, stream=stream.encode(), position=position, count=limit)
         return self.fetch(query, [key_range(STREAMS + stream.encode())])
-
-
-def rows_for(keys: Iterable[bytes], found: list[PackedRow]) -> list[Row | None]:
-    """Return the row for each key. Raise `CorruptRecordError` if one is corrupt."""
-    rows = {}
-    for row in map(load_row, found):
-        if row.problem is not None:
-            raise CorruptRecordError(row.position, row.problem)
-        rows[row.key] = row
-    return list(map(rows.get, keys))
 
 
 def encode_query(

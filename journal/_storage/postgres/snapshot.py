@@ -71,11 +71,8 @@ class SnapshotVerifier(Verifier):
     """Verifies a snapshot. `Verifier` documents the methods."""
 
     def __init__(self, snapshot: Snapshot, journal_id: str) -> None:
-        super().__init__(journal_id)
+        super().__init__(journal_id, snapshot.log_pages())
         self._snapshot = snapshot
-
-    def log_pages(self) -> Iterator[list[LogItem]]:
-        return self._snapshot.log_pages()
 
     def record_at(self, position: int) -> Any:
         return next((row.record for row in self._snapshot.read_log(position - 1, 1) if row.position == position), None)
