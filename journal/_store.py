@@ -391,8 +391,20 @@ def read_restored(reader: Reader) -> RestoredRow | None:
 
 def operation_json(position: int, record: OperationRecord) -> bytes:
     """Return a committed operation as an item of `OperationPage`."""
-    fields = (record.stream, record.sequence, position, record.op_id, record.actor, record.at)
-    return msgspec.json.encode((*fields, msgspec.Raw(record.payload or b"null"), not record.payload, record.epoch))
+    payload, is_dropped = msgspec.Raw(record.payload or b"null"), not record.payload
+    return msgspec.json.encode(
+        (
+            record.stream,
+            record.sequence,
+            position,
+            record.op_id,
+            record.actor,
+            record.at,
+            payload,
+            is_dropped,
+            record.epoch,
+        )
+    )
 
 
 def checked(rows: Iterable[Row]) -> Iterator[Row]:

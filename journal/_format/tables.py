@@ -104,11 +104,11 @@ def index_changes(
             `Write.rows` delete the rows of the records that are already in the log.
     """
     changes: dict[bytes, tuple[int, bytes] | None] = {}
+    last_of_stream = {}
     keys: tuple[bytes, ...] = ()
     for position, record in log:
         if isinstance(record, STREAM_RECORDS):
-            key, value = stream_row(record)
-            changes[key] = (position, value)
+            last_of_stream[record.stream] = (position, record)
         if keys and getattr(record, "previous", 0) == PRECEDING:
             changes.update(dict.fromkeys(keys))
         elif record_at and (previous := superseded(position, record)) and (old := record_at(previous)):
@@ -116,6 +116,9 @@ def index_changes(
         keys = index_keys(record)
         for key in keys:
             changes[key] = (position, b"")
+    for position, last in last_of_stream.values():
+        key, value = stream_row(last)
+        changes[key] = (position, value)
     return changes
 
 
@@ -126,6 +129,8 @@ def stream_row(record: OperationRecord | ResetRecord) -> tuple[bytes, bytes]:
 
 def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     """Return the keys of the index rows that point to a record until another record supersedes it."""
+    if isinstance(record, OperationRecord):
+        return (identity_key(record.stream, record.epoch, record.op_id),)
     if isinstance(record, EffectEntry):
         name, phase = shorten(record.key), record.phase
         if phase is INTENT or phase is RELEASED:
@@ -140,8 +145,6 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         keys = (EFFECTS + name, PHASES + bytes([phase]) + name)
         is_final = phase is CLEARED or record.via is VIA_RESOLVE or record.reason == "permanent"
         return keys if is_final else (*keys, UNRESOLVED + name)
-    if isinstance(record, OperationRecord):
-        return (identity_key(record.stream, record.epoch, record.op_id),)
     if isinstance(record, StepRecord):
         return (STEPS + shorten(record.key),)
     if isinstance(record, CompactionRecord | ResetRecord):
