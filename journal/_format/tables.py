@@ -50,7 +50,7 @@ PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncer
 UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
 LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
-LATE_SUCCESSES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
+PENDING_OUTCOMES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
 EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
@@ -75,7 +75,7 @@ INDEX_TABLES: Final = {
     STEPS: "steps",
     PHASES: "phases",
     **JOB_TABLES,
-    LATE_SUCCESSES: "late_successes",
+    PENDING_OUTCOMES: "pending_outcomes",
     UNRESOLVED: "unresolved",
     LATE_OUTCOMES: "late_outcomes",
     EFFECTS: "effects",
@@ -140,7 +140,7 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         if phase is LATE:
             attempt = digest(record.key) + encode((record.owner, record.attempts, record.first_at))
             if record.reason in (ACCEPTED.label, FAILED.label) and record.via is VIA_RUN:
-                return LATE_OUTCOMES + attempt, LATE_SUCCESSES + attempt
+                return LATE_OUTCOMES + attempt, PENDING_OUTCOMES + attempt
             return (LATE_OUTCOMES + attempt,)
         keys = (EFFECTS + name, PHASES + bytes([phase]) + name)
         is_final = phase is CLEARED or record.via is VIA_RESOLVE or record.reason == "permanent"

@@ -175,7 +175,7 @@ class Expiry:
         return (
             may_be_retried
             or needed.is_unsettled(state, [call], jobs)
-            or needed.has_late_success(self._late_events(call))
+            or needed.has_pending_outcome(self._late_events(call))
         )
 
     def _delete_calls(self, calls: list[tuple[Call, int]]) -> None:

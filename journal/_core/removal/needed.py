@@ -55,9 +55,9 @@ def is_stalled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[
     return not is_due and not has_job and is_unsettled(state, calls, jobs)
 
 
-def has_late_success(late_events: Iterable[Row[EffectEntry]]) -> bool:
+def has_pending_outcome(late_events: Iterable[Row[EffectEntry]]) -> bool:
     """Return whether an app's effect has a late success that a worker must apply, or an operator acknowledge."""
-    return any(_has_row_in(late, store.LATE_SUCCESSES) for late in late_events)
+    return any(_has_row_in(late, store.PENDING_OUTCOMES) for late in late_events)
 
 
 def duplicated_keys(reader: Reader) -> set[bytes]:

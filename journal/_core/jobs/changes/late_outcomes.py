@@ -21,7 +21,7 @@ from journal._core.requests import Context, Read, Steps
 from journal._format import records
 from journal._format.job_index import Topic
 from journal._format.records import EffectEntry, Via
-from journal._store import LATE_SUCCESSES, Decision, Reader, Row, SpaceClass, Write
+from journal._store import PENDING_OUTCOMES, Decision, Reader, Row, SpaceClass, Write
 
 REASON: Final = "its owner reported the success late"
 FAILURE_REASON: Final = "its owner reported late that it was not performed"
@@ -29,7 +29,7 @@ FAILURE_REASON: Final = "its owner reported late that it was not performed"
 
 def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
     """Read the late outcomes that have not been dealt with: those of one effect, or all."""
-    prefix = LATE_SUCCESSES if encoded_key is None else LATE_SUCCESSES + store.digest(encoded_key)
+    prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + store.digest(encoded_key)
     return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
 
 
