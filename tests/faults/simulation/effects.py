@@ -108,7 +108,7 @@ class EffectSimulation(Simulation):
 
     def _clear(self) -> None:
         key = self.any_recipient().key
-        errors = (journal.EffectInFlightError,)
+        errors = (journal.EffectInFlightError, journal.EffectConflictError)  # the second for a known duplicate
         self.start("clear", lambda j: j.clear_effect(key, reason=repr(current_call.get())), errors=errors)
 
     def _recover(self) -> None:
