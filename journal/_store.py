@@ -193,9 +193,18 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
 
 
 class Conflict(msgspec.Struct, frozen=True, gc=False):
-    """A write was rejected because `Write.guards` did not match. `rows` has the current row for each key, in order."""
+    """A write was rejected because `Write.guards` did not match. `rows` has the current row for each of their keys."""
 
-    rows: list[Row | None]
+    rows: dict[bytes, Row | None]
+
+    @classmethod
+    def of(cls, write: Write, rows: Sequence[Row | None]) -> Conflict:
+        """Return the conflict of a write, given the current rows in the order of its guards."""
+        return cls(dict(zip(write.guards, rows, strict=True)))
+
+    def failed(self, guards: dict[bytes, int]) -> list[bytes]:
+        """Return the keys of those of `guards` that did not match. The write must have had all of them."""
+        return [key for key, position in guards.items() if getattr(self.rows[key], "position", 0) != position]
 
 
 class Pending(msgspec.Struct, eq=False):

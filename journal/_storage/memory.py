@@ -110,9 +110,9 @@ class MemoryStore:
                     pending.result = self._apply(write)
 
     def _apply(self, write: _store.Write) -> _store.Receipt | _store.Conflict:
-        rows = self.get(list(write.guards))
-        if [row.position if row else 0 for row in rows] != list(write.guards.values()):
-            return _store.Conflict(rows)
+        conflict = _store.Conflict.of(write, self.get(list(write.guards)))
+        if conflict.failed(write.guards):
+            return conflict
         first = len(self._log) + 1
         for key, value in write.rows:
             if value is None:

@@ -133,7 +133,7 @@ def test_failed_guard_writes_nothing_and_returns_the_current_rows(store: Store) 
 
     _, conflict, last = commit(store, Write(guards, [event(INTENT)]), loser, Write(records=[operation("a", "1")]))
 
-    assert conflict == Conflict([None, Row(OPEN + KEY, 1, event(INTENT))])
+    assert conflict == Conflict({EFFECTS + KEY: None, OPEN + KEY: Row(OPEN + KEY, 1, event(INTENT))})
     assert (last.position, store.get([CURSORS + b"c"])) == (2, [None])
 
 
@@ -178,7 +178,7 @@ def test_conflicts_leave_no_gaps_in_positions_or_sequences(store: Store) -> None
 
     results = commit(store, *[Write(guards, [operation(name, str(n))]) for n, (guards, name) in enumerate(appends)])
 
-    conflict = Conflict([None, Row(OPEN + KEY, 1, event(INTENT))])
+    conflict = Conflict({EFFECTS + KEY: None, OPEN + KEY: Row(OPEN + KEY, 1, event(INTENT))})
     places = [result if type(result) is Conflict else (result.position, result.sequence) for result in results]
     assert places == [conflict, (2, 1), (3, 1), conflict, (4, 2), conflict]
     assert [(row.key[1:], row.position, row.value[-1]) for row in scan_all(store, STREAMS)] == [
@@ -325,7 +325,7 @@ def test_conflicting_write_rewrites_nothing(store: Store) -> None:
 
     (result,) = commit(store, replace(prune(store, 1, 2), guards={OPEN + KEY: 1}))
 
-    assert (result, runs(store)) == (Conflict([None]), [])
+    assert (result, runs(store)) == (Conflict({OPEN + KEY: None}), [])
 
 
 @pytest.mark.parametrize("pruned", [(1,), (2, 3), (4,), (1, 2, 3, 4, 5)])

@@ -297,7 +297,7 @@ class EffectCall(msgspec.Struct):
                 self.started = Row(b"", result.position, entry)
                 return None
             self.open_intent = None
-            state = ledger.pick_state(result.rows, self.encoded_key)
+            state = ledger.pick_state([result.rows[key] for key in ledger.row_keys(self.encoded_key)], self.encoded_key)
         return (yield from self._decide(state))
 
     def withdraw(self) -> Steps[None]:

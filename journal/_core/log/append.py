@@ -44,7 +44,7 @@ _Result = Committed | AlreadyCommitted
 
 _Request = _store.Write | _store.Decision
 Commit = Callable[[_Request, list[OperationRecord]], Steps[_store.Receipt | _store.Conflict]]
-"""Commits the request that appends some operations, with changes of its own. A conflict has only the request's rows."""
+"""Commits the request that appends some operations, with changes of its own."""
 
 
 class Encoded(msgspec.Struct, frozen=True):
@@ -114,10 +114,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
                 results[op_id] = Committed(stream, sequence, sequence + offset, op_id, actor, at, value, False, number)
                 sequence += 1
             break
-        epoch = _cache_epoch(hooks, stream, reply.rows[0])
+        epoch = _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()])
         if epoch.number == number:
-            for (op_id, draft), row in zip(new.items(), reply.rows[1:], strict=True):
-                if row is not None:
+            for op_id, draft in new.items():
+                if row := reply.rows[_store.identity_key(stream, number, op_id)]:
                     results[op_id] = _answer_repeat(schema, tombstones.operation_of(row), epoch, actor, draft)
         else:
             results.clear()

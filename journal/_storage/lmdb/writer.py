@@ -77,7 +77,7 @@ class Batch(msgspec.Struct):
                 value = changes.get(key, known.get(key, b""))
                 if lmdb_format.from_bytes(value[:8]) != position:
                     self._flush(snapshot, known)
-                    self.results.append((pending, _store.Conflict(snapshot.get(list(write.guards)))))
+                    self.results.append((pending, _store.Conflict.of(write, snapshot.get(list(write.guards)))))
                     break
             else:
                 if write.records or write.rows or write.rewrites:

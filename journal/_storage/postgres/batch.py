@@ -343,6 +343,7 @@ def _encode_rewrites(plan: RewritePlan) -> bytes:
 
 def _conflict(write: Write, found: dict[bytes, PackedRow]) -> Conflict | CorruptRecordError:
     try:
-        return Conflict(in_key_order(write.guards, [load_row(found[key]) for key in write.guards if key in found]))
+        rows = in_key_order(write.guards, [load_row(found[key]) for key in write.guards if key in found])
+        return Conflict.of(write, rows)
     except CorruptRecordError as error:
         return error

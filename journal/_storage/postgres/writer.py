@@ -121,7 +121,7 @@ class Writer:
                     entry.outcome = error
             write = entry.outcome if isinstance(entry.outcome, Write) else Write()
             if self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write):
-                entry.pending.result = Conflict(reader.get(list(write.guards)))
+                entry.pending.result = Conflict.of(write, reader.get(list(write.guards)))
                 continue
             plan = None
             if write.rewrites:

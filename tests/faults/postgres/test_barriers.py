@@ -201,7 +201,8 @@ def test_write_conflicts_if_a_crash_removed_its_basis(
 
     j._handle.group.commit([claim, cursor, unaffected])
 
-    assert (claim.result, cursor.result) == (Conflict([j._store.get([kept])[0], None]), Conflict([]))
+    assert claim.result == Conflict({kept: j._store.get([kept])[0], STEPS + key: None})
+    assert cursor.result == Conflict({})
     assert isinstance(unaffected.result, Receipt)
     assert unaffected.result.position == 2 + replacements
     assert (j.cursors(), j.restored(), list(j.verify())) == ([], None, [])

@@ -130,7 +130,8 @@ def test_batch_with_conflicts_is_answered_at_once(
 
     assert network.count == round_trips
     assert (a.position, c.position, j.head()) == (2, 3, 3)
-    assert (b.rows[0].position, again.rows[0].position, lost) == (1, 2, Conflict([None, None]))
+    found = [[row and row.position for row in conflict.rows.values()] for conflict in (b, again, lost)]
+    assert found == [[1, None], [2, None], [None, None]]
 
 
 @pytest.mark.parametrize("prefetch, round_trips", [(0, 1 + 8 + 1), (1, 1 + 8 + 1), (2, 2 + 1)])

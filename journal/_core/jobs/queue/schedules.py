@@ -272,12 +272,10 @@ class Ticker:
             ]
             whole = append.extended(request, replace(moved, records=[*moved.records, *submissions]))
             result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
-            if not isinstance(result, Conflict):
-                return result
-            schedule, pause = result.rows[-2:]
-            if pause or (schedule.position if schedule else 0) != row.position or any(result.rows[1:-2]):
+            absent = {identity_key(each.stream, each.epoch, each.op_id): 0 for each in operations}
+            if isinstance(result, Conflict) and result.failed(moved.guards | absent):
                 raise _ChangedError
-            return Conflict(result.rows[:-2])  # The stream has a new epoch.
+            return result  # After any other conflict, `append` tries again with the stream's new epoch.
 
         new = yield Read(partial(_without_operation, stream=handler.stream, ticks=ticks))
         _, drafts = append.encode_operations(handler.schema, handler.stream, [(tick_id(t), _moment(t)) for t in new])

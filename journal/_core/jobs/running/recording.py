@@ -63,7 +63,7 @@ class Recorder:
     def record_all(
         self, updates: Sequence[Update], write: Write | None = None, extra: Extra | None = None
     ) -> Steps[Receipt | Conflict]:
-        """Commit `write`, the updates and `extra` atomically. The result concerns only `write` and its guards."""
+        """Commit `write`, the updates and `extra` atomically. A receipt has only `write`, and the updates never conflict."""
         write = write or Write()
         while True:
             own = self.build(updates)
@@ -72,12 +72,13 @@ class Recorder:
             if isinstance(result, Receipt):
                 self.committed(own, result.position + len(write.records))
                 return Receipt(write, result.position)
-            current = dict(zip(whole.guards, result.rows, strict=False))
-            self.after_commit(current)
-            if all(_position_of(current[key]) == position for key, position in own.guards.items()):
-                return Conflict([current[key] for key in write.guards])
+            self.after_commit(result.rows)
+            if not result.failed(own.guards):
+                return result
             for update in updates:
-                if row := current[index_keys(update.call)[0]]:  # Another branch or a worker has written the same call.
+                if row := result.rows[
+                    index_keys(update.call)[0]
+                ]:  # Another branch or a worker has written the same call.
                     self.remember(row)
                 else:  # Retention may have deleted an earlier direct call.
                     self.calls.pop(call_id(update.call), None)
@@ -101,7 +102,7 @@ class Recorder:
         yield from permit.release()  # that of the lookup before it
         if guards := permit.guards():
             result = yield from self.record_all([update], combine([write, Write(guards)]))
-            if isinstance(result, Receipt) or not any(result.rows[len(write.guards) :]):
+            if isinstance(result, Receipt) or not result.failed(guards):
                 return result
         yield from permit.check_line()
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at, checks_pause=True)))
@@ -116,10 +117,6 @@ class Recorder:
         yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", subject | fields)
         self.app.on_error(error, self.claim)
         return fields
-
-
-def _position_of(row: Row[Any] | None) -> int:
-    return row.position if row else 0
 
 
 def _with_extra(write: Write, extra: Extra | None) -> Write | Decision:

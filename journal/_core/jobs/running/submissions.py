@@ -229,14 +229,13 @@ class _Commit(msgspec.Struct, frozen=True):
             if self.parent is not None:
                 self.parent.committed(own, result.position + len(operations) + len(records))
             return result
-        current = dict(zip(extra.guards, result.rows[-len(extra.guards) :], strict=True))
-        if current[retired_key]:
+        if result.rows[retired_key]:
             raise _retired(self.handler)
         if self.parent is not None:
-            self.parent.after_commit(current)
-            for row in filter(None, map(current.get, own.guards)):  # Another branch has submitted the same ID.
+            self.parent.after_commit(result.rows)
+            for row in filter(None, map(result.rows.get, own.guards)):  # Another branch has submitted the same ID.
                 self.parent.remember(row)
-        return Conflict(result.rows[: -len(extra.guards)])
+        return result
 
     def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:
         identity = (operation.stream, operation.epoch, operation.op_id)
