@@ -12,6 +12,7 @@ from journal._codec.payloads import ValueRejectedError
 from journal._core.jobs.changes.endings import Ending, end_execution
 from journal._core.jobs.model.reading import info_of
 from journal._core.jobs.queue.claims import Claim
+from journal._core.jobs.running import path, retries
 from journal._core.jobs.running.branches import QUIET_SECONDS, TIMER_SECONDS
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
@@ -87,7 +88,9 @@ class Runner:
                     value = self._definition.call(operation)
                     if self._has_more_to_check():
                         session.run(
-                            execution.conclude(self._scope.new_turn(is_async=False), saves_notes=self._will_repeat())
+                            path.conclude(
+                                execution, self._scope.new_turn(is_async=False), saves_notes=self._will_repeat()
+                            )
                         )
                     self._keep(value)
         finally:
@@ -111,7 +114,9 @@ class Runner:
                     if self._has_more_to_check() or self._scope.all_tasks.sleeps():
                         open_call = self._scope.new_turn(is_async=True)
                         with self._scope.all_tasks.calling():
-                            await session.run_async(execution.conclude(open_call, saves_notes=self._will_repeat()))
+                            await session.run_async(
+                                path.conclude(execution, open_call, saves_notes=self._will_repeat())
+                            )
                     self._keep(value)
                     self._report_sleeping_tasks()
         except GeneratorExit:
@@ -276,7 +281,7 @@ class Runner:
     def _fail(self, error: BaseException) -> None:
         execution, job = self.execution, self.execution.job
         traceback = traceback_text(error, execution.ctx.redact)
-        execution.fail(error, traceback)
+        retries.fail(execution, error, traceback)
         if not self._is_dry:
             fields = {"handler": job.handler, "op_id": job.op_id, "error": error_text(error, execution.ctx.redact)}
             self._session.handle.log.emit("warning", "handler_raised", **fields, traceback=traceback)

@@ -3,9 +3,10 @@
     execution    the state that the calls of one execution share, and the ways in which it can end
     history      what earlier executions have recorded
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
+    path         parks a job whose replay has left that path
     recording    writes the record of a call
     blocking     the one way in which a call waits; the job is suspended once every branch is blocked
-    retries      counts attempts, and holds what all calls of effects share
+    retries      counts attempts, schedules the next one, and holds what all calls of effects share
 
 There is one module for each kind of call:
 

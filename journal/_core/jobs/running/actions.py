@@ -11,6 +11,7 @@ from journal._core.jobs.changes.actions import Decide
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running.branches import Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.path import diverge, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
 from journal._format.records import CallKind, CallRecord, MessageRecord
@@ -105,7 +106,7 @@ class RecordedAction:
             yield from execution.replay.catch_up(open_call)
             if replaced := self._find_replaced():
                 missing = Missing(replaced, is_certain=open_call.is_main and replaced.is_main)
-                raise execution.diverge(f"deliver a value with another ID to {call.name!r}", missing, call)
+                raise diverge(execution, f"deliver a value with another ID to {call.name!r}", missing, call)
         yield from execution.take_turn(open_call, call)
 
     def _check_value(self) -> Steps[None]:
@@ -119,7 +120,7 @@ class RecordedAction:
         has_value = yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)
         is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
         if not has_value and not is_gone:
-            raise execution.reject_changed_value(call)
+            raise reject_changed_value(execution, call)
 
     def _is_checked(self, recorded: CallRecord) -> bool:
         """Return whether a replay has to make a recorded delivery in the same way."""

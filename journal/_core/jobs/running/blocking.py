@@ -10,6 +10,7 @@ from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.path import diverge
 from journal._core.requests import Block, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
@@ -63,7 +64,7 @@ def _suspend(execution: Execution) -> Suspended:
     """Suspend the job until the first of its waits ends."""
     required = list(execution.replay.required.copy().values())
     if execution.is_dry and required:  # A trial cannot see what follows the wait.
-        return execution.diverge("wait", Missing(required[0], is_certain=False))
+        return diverge(execution, "wait", Missing(required[0], is_certain=False))
     waits = sorted(execution.replay.blocked.copy().values(), key=lambda wait: wait.due_at or math.inf)
     if not waits:  # The caller was cancelled.
         return Suspended()

@@ -16,8 +16,9 @@ from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
+from journal._core.jobs.running.path import check_path
 from journal._core.jobs.running.recording import Update
-from journal._core.jobs.running.retries import AppCall, Budget
+from journal._core.jobs.running.retries import AppCall, Budget, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
@@ -91,7 +92,7 @@ class EffectInJob(AppCall):
         if known is None and not self.spec.key_uses_excluded:
             self._check_key_is_stable()
         if known is None or known.is_skipped:
-            yield from execution.check_path(self._turn, f"start effect {self.call.key!r}", record)
+            yield from check_path(execution, self._turn, f"start effect {self.call.key!r}", record)
         yield from execution.take_turn(self._turn, record)
 
     def _check_key_is_stable(self) -> None:
@@ -103,7 +104,7 @@ class EffectInJob(AppCall):
                     f"the same call now has the key {self.call.key!r}, which would repeat it; "
                     "make key= return the original key, using only its arguments"
                 )
-                raise execution.fail(errors.EffectConflictError(decode_key(earlier.key), reason))
+                raise fail(execution, errors.EffectConflictError(decode_key(earlier.key), reason))
 
     def _read_state(self, known: CallRecord | None, is_first: bool) -> Steps[State | None]:
         loaded = self._execution.history.results.get(call_id(self._record))
@@ -126,7 +127,7 @@ class EffectInJob(AppCall):
         if entry.phase is UNCERTAIN:
             if self.spec.on_uncertain == "park":
                 error = errors.EffectUncertainError(call.key, ledger.record_of(state))
-                raise execution.fail(error)
+                raise fail(execution, error)
             execution.pin(self._record, "uncertain", None, position)
             return self.uncertain(state)
         try:
@@ -218,7 +219,7 @@ class EffectInJob(AppCall):
             raise execution.park("failed", cause)
         if self._budget.allows_run():
             runs = self._budget.runs()
-            raise execution.retry_call(self._record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
+            raise retry_call(execution, self._record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
         return self._after_last_attempt(state, cause)
 
     def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:
@@ -249,7 +250,9 @@ class EffectInJob(AppCall):
             case "run-failed":
                 yield from self._report_failure(**self._budget.after_failure())
                 if has_lookup:
-                    raise execution.back_off(self.spec.retry, self._budget.runs(), error.__cause__ or error, effect=key)
+                    raise back_off(
+                        execution, self.spec.retry, self._budget.runs(), error.__cause__ or error, effect=key
+                    )
             case "proof-rejected":
                 if has_lookup and self._has_run:
                     return
@@ -281,7 +284,7 @@ class EffectInJob(AppCall):
             yield from self._report_failure(**self._budget.after_failure(failed_lookups=1))
         is_last_lookup = not self.may_repeat and self.spec.on_exhausted == "park"
         if self._budget.allows_lookup() and not is_last_lookup:
-            raise execution.back_off(self.spec.retry, self._budget.failed_lookups(), error, effect=key)
+            raise back_off(execution, self.spec.retry, self._budget.failed_lookups(), error, effect=key)
         if self.spec.on_exhausted == "park" or self.probes:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.

@@ -12,31 +12,27 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from journal import errors
-from journal._codec.keys import decode_key, encode_key
+from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError
 from journal._core.jobs.changes import endings
 from journal._core.jobs.changes.endings import Ending
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
-from journal._core.jobs.model.states import appended, supersede
 from journal._core.jobs.running.branches import (
     QUIET_SECONDS,
     CallId,
-    Missing,
     OpenCall,
     Replay,
     call_id,
-    first_position,
 )
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.requests import Block, LetTasksRun, Log, Pause, Read, Steps, Suspended
+from journal._core.requests import Block, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import JOBS, key_of
-from journal._format.records import CallKind, CallRecord, Divergence, JobRecord, ParkReason, WaitReason, WorkerRow
+from journal._format.records import CallKind, CallRecord, JobRecord, ParkReason, WaitReason, WorkerRow
 from journal._store import Receipt, Row, Write, index_keys
 from journal._support import marks, redaction
-from recovery.retry import Retry
 
 T = TypeVar("T")
 
@@ -50,14 +46,6 @@ STORAGE_ERRORS: Final = (
 )
 _STORAGE_DELAY_SECONDS: Final = 5
 """How long a job waits after a storage error, so that a lasting error does not fill the log with retries."""
-_PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
-    errors.EffectFailedError: "failed",
-    errors.EffectPrunedError: "failed",
-    errors.WaitTimeoutError: "failed",
-    errors.JobCancelledError: "failed",
-    errors.EffectUncertainError: "uncertain",
-    errors.EffectConflictError: "conflict",
-}
 _MISTAKES: Final = (
     TypeError,
     ValueError,
@@ -164,7 +152,11 @@ class Execution(Recorder):
 
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
-        return self._run(open_call, steps, list(self._notes.copy().values()))
+        return self._run(open_call, steps, self.notes())
+
+    def notes(self) -> list[Update]:
+        """Return what the handler has seen, and what is to be stored if it goes on."""
+        return list(self._notes.copy().values())
 
     def _run(self, open_call: OpenCall, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
         self.running.add(steps)
@@ -173,7 +165,7 @@ class Execution(Recorder):
             if self._notes:  # A task that the handler cancelled just before this call has only ended since.
                 notes = [note for note in self._notes.copy().values() if note in notes or _is_cancellation(note)]
             if notes:
-                yield from self._save_notes(open_call, notes)
+                yield from self.save_notes(open_call, notes)
             return (yield from steps)
         except STORAGE_ERRORS as error:
             return self.postpone(error)
@@ -257,7 +249,7 @@ class Execution(Recorder):
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
         self._notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
 
-    def _save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
+    def save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
         """Store what the handler had seen when it made a call. One branch at a time does so for all."""
         while unsaved := [note for note in notes if self._notes.get(call_id(note.call)) is note]:
             if self._saving.setdefault("turn", open_call) is not open_call:
@@ -279,55 +271,6 @@ class Execution(Recorder):
             yield
         finally:
             del self.deadlines[token]
-
-    # One path
-
-    def check_path(self, open_call: OpenCall, action: str, call: CallRecord) -> Steps[None]:
-        """Park the job unless it has reached every effect that may have happened. `action` describes its new `call`.
-
-        The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
-        """
-        if missing := (yield from self.replay.find_missing(open_call, self._patience())):
-            raise self.diverge(action, missing, call)
-        for name, row in self.replay.skippable.copy().items():
-            # Code that has no call of `patched` here is running the job, as after a rollback.
-            is_bypassed_patch = open_call.is_main and row.record.is_main
-            if row.record.kind == "effect" or is_bypassed_patch:
-                yield from self._mark_skipped(row)
-                self.replay.skippable.pop(name, None)
-
-    def _mark_skipped(self, row: Row[CallRecord]) -> Steps[None]:
-        """Mark the call that `row` was at the start. A conflict means that a branch has reached it after all."""
-        write = supersede(row, self.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
-        result = yield from self.record_all([], write)
-        if isinstance(result, Receipt):
-            self.remember(appended(result)[0])
-
-    def diverge(self, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
-        """End the execution because it has left the job's path."""
-        if missing.call.kind == "wait":
-            problem = (
-                f"has not reached wait {missing.call.name!r}, which another version of the code has started; "
-                "deploy that version again"
-            )
-        else:
-            problem = (
-                f"has not reached {describe_call(missing.call)}, which may have happened; "
-                "make the decision in a step, guard a change of the code with app.patched()"
-            )
-        error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
-        if missing.is_certain or self.job.has_stalled or self.is_dry:
-            new = () if call is None else (call.kind, call.key, call.name, call.arguments)
-            return self.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))
-        return self.back_off(self.handler.retry, 1, error, has_stalled=True)
-
-    def reject_changed_value(self, call: CallRecord) -> Suspended:
-        """Park the job because a submission or delivery has the ID of a recorded one, but not its value."""
-        error = RuntimeError(
-            f"the replay has reached {describe_call(call)}, but with another value; derive each ID from its item, "
-            "and get lists, times and random values in a step; to keep the first value, retry with accept_changes=True"
-        )
-        return self.park("diverged", error)
 
     # The claim
 
@@ -390,55 +333,9 @@ class Execution(Recorder):
         """Park the job."""
         return self.suspend(Ending(event="park", reason=reason, error=self._text(error), **fields))
 
-    def back_off(self, retry: Retry, used: int, error: BaseException, **fields: Any) -> Suspended:
-        """Make the job wait until its next attempt is due."""
-        due_at = self.ctx.now() + nanoseconds(retry.delay(used, self.app.random()))
-        return self.wait("retry", error, due_at=due_at, **fields)
-
-    def retry_call(self, call: CallRecord, retry: Retry, runs: int, error: BaseException, **fields: Any) -> Suspended:
-        """Act like `back_off` for a failed call. Its failures under keys that the job no longer uses count too."""
-        abandoned = self._abandoned_failures(call)
-        if not abandoned or retry.allows(runs + abandoned):
-            return self.back_off(retry, runs + abandoned, error, **fields)
-        problem = RuntimeError(
-            f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
-            f"make random values and times in a step of their own; the last attempt raised {self._text(error)}"
-        )
-        return self.park("retries-exhausted", problem, **fields)
-
-    def _abandoned_failures(self, call: CallRecord) -> int:
-        """Count the failed calls of a function that were recorded after the last one that this execution has reached."""
-        earlier = {name: row for name, row in self.calls.copy().items() if first_position(row) < self.claim.position}
-        if call_id(call) in earlier:  # Its key is stable. Other branches may just not have reached their calls yet.
-            return 0
-        count = 0
-        for name, row in reversed(earlier.items()):
-            other = row.record
-            if (other.kind, other.name) != (call.kind, call.name):
-                continue
-            if name not in self.replay.unreached:
-                break
-            count += other.error is not None and not other.seen_outcome and other.generation == self.job.generation
-        return count
-
     def postpone(self, error: BaseException) -> Suspended:
         """Make the job wait briefly after a storage error, without using up any of its retries."""
         return self.wait("storage-error", error, due_at=self.ctx.now() + nanoseconds(_STORAGE_DELAY_SECONDS))
-
-    def fail(self, error: BaseException, traceback: str | None = None) -> Suspended:
-        """End the execution because of an exception that the handler did not catch."""
-        for leaf in _leaves(error):
-            if reason := _PARKING_ERRORS.get(type(leaf)):
-                key = getattr(leaf, "key", None)
-                return self.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
-            if marks.is_misuse(leaf):
-                return self.park("failed", leaf, traceback=traceback)
-            if isinstance(leaf, STORAGE_ERRORS):
-                return self.postpone(leaf)
-        failures = self.job.failures + 1
-        if self.handler.retry.allows(failures):
-            return self.back_off(self.handler.retry, failures, error, failures=failures, traceback=traceback)
-        return self.park("retries-exhausted", error, failures=failures, traceback=traceback)
 
     def interrupt(self, error: BaseException) -> None:
         """Treat an exception such as `SystemExit` like the death of the process."""
@@ -448,35 +345,6 @@ class Execution(Recorder):
         return None if error is None else redaction.error_text(error, self.ctx.redact)
 
     # The end
-
-    def conclude(self, open_call: OpenCall, *, saves_notes: bool) -> Steps[None]:
-        """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
-
-        With `saves_notes`, a replay will see the failures and cancellations that the handler has seen.
-        """
-        self.has_returned = True
-        while (yield from self._wait_for_branches(open_call)) or self.replay.required:
-            if missing := (yield from self.replay.find_missing(open_call, self._patience())):
-                raise self.diverge("complete the job", missing)
-        if saves_notes:
-            yield from self._save_notes(open_call, list(self._notes.values()))
-
-    def _patience(self) -> float:
-        return QUIET_SECONDS if self.is_dry else max(self.app.wait_timeout, QUIET_SECONDS)
-
-    def _wait_for_branches(self, open_call: OpenCall) -> Steps[bool]:
-        """Wait while a branch is in an effect or step, and return whether one was."""
-        if open_call.is_async:
-            yield LetTasksRun()
-        if not self.has_unfinished_work():
-            return False
-        pause = Pause(math.inf)
-        while self.has_unfinished_work():
-            self.check()
-            yield pause
-        if not open_call.is_async:
-            yield Block(open_call, POLL_SECONDS)  # A thread needs a moment to make its next call.
-        return True
 
     def has_unfinished_work(self) -> bool:
         """Return whether a call or timer is in progress that the end of the handler does not drop, as it does a wait."""
@@ -535,16 +403,6 @@ class Execution(Recorder):
         return max(newer, key=lambda number: others[number].opened_after, default=0)
 
 
-def describe_call(call: CallRecord) -> str:
-    """Return the name of an effect, a submission or a delivery for an error message."""
-    key = decode_key(call.key)
-    if call.kind == "submit":
-        return f"the submission of {key[1]!r} to {call.name!r}"
-    if call.kind == "deliver":
-        return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
-    return f"effect {key!r}"
-
-
 def _is_cancellation(note: Update) -> bool:
     return "cancelled_after" in note.fields
 
@@ -552,11 +410,3 @@ def _is_cancellation(note: Update) -> bool:
 def _precedence(ending: Ending) -> tuple[bool, bool, int]:
     """Return a sort key for `endings`. Parking ranks highest, then the retry due last, so that no retry is early."""
     return ending.event == "park", ending.reason == "retry", ending.due_at or 0
-
-
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    if isinstance(error, BaseExceptionGroup):
-        for member in error.exceptions:
-            yield from _leaves(member)
-    else:
-        yield error

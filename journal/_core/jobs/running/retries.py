@@ -1,28 +1,41 @@
-"""The parts that all calls of an `App`'s effects and steps share, inside a job or not."""
+"""Counts attempts and schedules the next one. Also what all calls of effects share, inside a job or not."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from journal import errors
+from journal._codec.keys import encode_key
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model.declarations import AppContext, CallSpec
-from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.branches import call_id, first_position
+from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.requests import Read, Reconcile, Steps, Suspended
-from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, RestoredRow
+from journal._core.validation import nanoseconds
+from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
 from journal._store import Row, Write, read_restored
-from journal._support.marks import is_after_action, is_nested
-from journal.errors import EffectUncertainError, EffectUnresolvedError, RetryAfter
+from journal._support.marks import is_after_action, is_misuse, is_nested
+from journal._support.redaction import error_text
 from recovery.retry import Retry
 
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 """A call that has met only `RetryAfter` for this long is exhausted, because that uses no attempts."""
+_PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
+    errors.EffectFailedError: "failed",
+    errors.EffectPrunedError: "failed",
+    errors.WaitTimeoutError: "failed",
+    errors.JobCancelledError: "failed",
+    errors.EffectUncertainError: "uncertain",
+    errors.EffectConflictError: "conflict",
+}
 
 
 class RunTimeoutError(TimeoutError):
@@ -46,7 +59,7 @@ class Failure(msgspec.Struct, frozen=True):
 
 def is_permanent(spec: CallSpec, error: BaseException) -> bool:
     """Return whether an exception is one of the function's final refusals."""
-    return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | RetryAfter)
+    return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | errors.RetryAfter)
 
 
 class AppCall(ABC):
@@ -137,7 +150,7 @@ class AppCall(ABC):
         try:
             return (yield from replace(self.call, supervisor=self, hint=hint).settle())
         except _TooEarly as early:
-            raise EffectUnresolvedError(self.call.key, "too-early", retry_at=early.quiet_at) from None
+            raise errors.EffectUnresolvedError(self.call.key, "too-early", retry_at=early.quiet_at) from None
 
     def value(self, state: Row[EffectEntry]) -> Any:
         """Return the function's result from an accepted state."""
@@ -147,7 +160,7 @@ class AppCall(ABC):
     def uncertain(self, state: Row[EffectEntry] | None) -> Any:
         """Return `None` or raise for an uncertain outcome, as `on_uncertain` requires."""
         if self.spec.on_uncertain != "continue":
-            raise EffectUncertainError(self.call.key, record_of(state))
+            raise errors.EffectUncertainError(self.call.key, record_of(state))
 
 
 class Budget:
@@ -202,3 +215,65 @@ class Budget:
         if now - fields["throttled_since"] >= _THROTTLED_NS_MAX:
             fields["failed_lookups" if is_lookup else "runs"] = self._retry.attempts
         return fields
+
+
+def back_off(execution: Execution, retry: Retry, used: int, error: BaseException, **fields: Any) -> Suspended:
+    """Make the job wait until its next attempt is due."""
+    due_at = execution.ctx.now() + nanoseconds(retry.delay(used, execution.app.random()))
+    return execution.wait("retry", error, due_at=due_at, **fields)
+
+
+def retry_call(
+    execution: Execution, call: CallRecord, retry: Retry, runs: int, error: BaseException, **fields: Any
+) -> Suspended:
+    """Act like `back_off` for a failed call. Its failures under keys that the job no longer uses count too."""
+    abandoned = _abandoned_failures(execution, call)
+    if not abandoned or retry.allows(runs + abandoned):
+        return back_off(execution, retry, runs + abandoned, error, **fields)
+    problem = RuntimeError(
+        f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
+        f"make random values and times in a step of their own; the last attempt raised {error_text(error, execution.ctx.redact)}"
+    )
+    return execution.park("retries-exhausted", problem, **fields)
+
+
+def _abandoned_failures(execution: Execution, call: CallRecord) -> int:
+    """Count the failed calls of a function that were recorded after the last one that this execution has reached."""
+    earlier = {
+        name: row for name, row in execution.calls.copy().items() if first_position(row) < execution.claim.position
+    }
+    if call_id(call) in earlier:  # Its key is stable. Other branches may just not have reached their calls yet.
+        return 0
+    count = 0
+    for name, row in reversed(earlier.items()):
+        other = row.record
+        if (other.kind, other.name) != (call.kind, call.name):
+            continue
+        if name not in execution.replay.unreached:
+            break
+        count += other.error is not None and not other.seen_outcome and other.generation == execution.job.generation
+    return count
+
+
+def fail(execution: Execution, error: BaseException, traceback: str | None = None) -> Suspended:
+    """End the execution because of an exception that the handler did not catch."""
+    for leaf in _leaves(error):
+        if reason := _PARKING_ERRORS.get(type(leaf)):
+            key = getattr(leaf, "key", None)
+            return execution.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
+        if is_misuse(leaf):
+            return execution.park("failed", leaf, traceback=traceback)
+        if isinstance(leaf, STORAGE_ERRORS):
+            return execution.postpone(leaf)
+    failures = execution.job.failures + 1
+    if execution.handler.retry.allows(failures):
+        return back_off(execution, execution.handler.retry, failures, error, failures=failures, traceback=traceback)
+    return execution.park("retries-exhausted", error, failures=failures, traceback=traceback)
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        for member in error.exceptions:
+            yield from _leaves(member)
+    else:
+        yield error

@@ -11,7 +11,7 @@ from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.retries import Budget, is_permanent
+from journal._core.jobs.running.retries import Budget, is_permanent, retry_call
 from journal._core.requests import CallbackError, Steps
 from journal._format.records import StepRecord
 from journal._store import Conflict, Receipt, Row, Write
@@ -106,7 +106,7 @@ class StepInJob:
         if is_exhausted:
             raise execution.park("retries-exhausted", error)
         if not isinstance(error, errors.RetryAfter):
-            raise execution.retry_call(self._record, retry, fields["runs"], error)
+            raise retry_call(execution, self._record, retry, fields["runs"], error)
 
     def _failure(self) -> errors.EffectFailedError:
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""

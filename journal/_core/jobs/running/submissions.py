@@ -17,6 +17,7 @@ from journal._core.jobs.model.states import combine
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.path import check_path, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.log import append, tombstones
 from journal._core.log.hooks import Hooks
@@ -163,7 +164,7 @@ class Submitter(msgspec.Struct, frozen=True):
             existing = yield Read(partial(_read_operations, stream=stream, op_ids=unknown))
             new = [op_id for op_id in unknown if op_id not in existing]
             if new:
-                yield from execution.check_path(open_call, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
+                yield from check_path(execution, open_call, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
         if calls:
             last_call = list(calls.values())[-1]
             yield from execution.take_turn(open_call, last_call)
@@ -183,7 +184,7 @@ class Submitter(msgspec.Struct, frozen=True):
             submitted[stream] = yield Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
         operation = submitted[stream].get(op_id)  # If it is missing, it may be in the outbox.
         if operation is None or not append.is_repeat(self.schema, operation, draft):
-            raise execution.reject_changed_value(call)
+            raise reject_changed_value(execution, call)
 
 
 def _epoch_of(execution: Execution, call: CallRecord) -> int:

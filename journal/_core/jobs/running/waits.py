@@ -18,6 +18,7 @@ from journal._core.jobs.queue import intake
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.path import diverge
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
@@ -64,7 +65,7 @@ def _begin(
 def _begin_new(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
     """Start a wait that has no record, unless older code would put it in the place of one that newer code started."""
     if open_call.is_main and (bypassed := execution.replay.bypassed_wait()):
-        raise execution.diverge(f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+        raise diverge(execution, f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
     execution.new_waits.add(call_id(call))
     execution.stop_if_dry()
 
@@ -251,7 +252,7 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
     if call.answer is None:
         old, new = set(call.sources), set(wanted)
         if old != new and call_id(call) in execution.replay.patched_waits:
-            raise execution.diverge("wait for other messages or jobs", Missing(call, is_certain=True), call)
+            raise diverge(execution, "wait for other messages or jobs", Missing(call, is_certain=True), call)
         if old - new or (new - old and not needs_all):
             execution.new_waits.add(call_id(call))
         if call.sources != wanted:
