@@ -107,7 +107,7 @@ def _find_stranded_wait(trial: Execution, ending: Ending) -> str | None:
     """Return the name of a wait that the job is in, if its trial has changed that wait or has gone on without it."""
     waited_for = set(topics_of(trial.job))
     has_gone_on = ending.event == "complete" or bool(trial.new_waits)
-    for name, row in trial.calls.items():
+    for name, row in trial.history.calls.items():
         call = row.record
         if call.kind != "wait" or call.answer is not None:
             continue

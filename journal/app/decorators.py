@@ -331,7 +331,7 @@ class EffectDefinition(StepDefinition):
         seconds = self._run_timeout or ctx.run_timeout
         run = self._limit_time(run, execution, seconds, may_cancel=self._guarantee is IDEMPOTENT)
         call = self._new_call(ctx, key, run, arguments.__getitem__, request)
-        known = execution.calls.get(("effect", call.encoded_key))
+        known = execution.history.calls.get(("effect", call.encoded_key))
         stored = known.record.arguments if known else None
         if stored and stored != encoded and self._mean_the_same(ctx, stored, request):
             call.request = None  # The effect stays bound to the stored arguments.

@@ -250,7 +250,9 @@ class Dispatcher:
 
         Otherwise the slots fall into two groups that commit in turns, which halves the rate if commits are slow.
         """
-        if not self._endings or any(ended.task.runner and ended.task.runner.execution.calls for ended in self._endings):
+        if not self._endings or any(
+            ended.task.runner and ended.task.runner.execution.history.calls for ended in self._endings
+        ):
             return
         while self._slots.tasks and (remaining := self._batch_until - time.monotonic()) > 0:
             self._wakeup.wait(remaining)

@@ -10,7 +10,7 @@ import pytest
 from journal import App, EffectFailedError, NotPerformed
 from journal._core.jobs.running import calls
 from journal._core.jobs.running.branches import Replay
-from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import Recorder
 from tests.support.races import Races
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -132,7 +132,7 @@ def test_cancelled_wait_does_not_suspend_the_job(
         def cancel_and_record(*arguments: Any) -> Any:
             monkeypatch.undo()
             loop.call_soon_threadsafe(task.cancel)
-            return Execution.record(*arguments)
+            return Recorder.record(*arguments)
 
         def cancel_when_idle(replay: Replay, turn: Any) -> bool:
             monkeypatch.undo()
@@ -141,7 +141,7 @@ def test_cancelled_wait_does_not_suspend_the_job(
             return True
 
         if moment == "while it is recorded":
-            monkeypatch.setattr(Execution, "record", cancel_and_record)
+            monkeypatch.setattr(Recorder, "record", cancel_and_record)
         else:
             monkeypatch.setattr(Replay, "is_idle", cancel_when_idle)
         loop = asyncio.get_running_loop()
@@ -199,7 +199,7 @@ def test_value_of_a_wait_that_is_cancelled_as_it_returns_goes_to_the_next_wait(a
     @app.handler
     async def chat(order: int) -> Any:
         loop, first = asyncio.get_running_loop(), asyncio.create_task(app.wait_for_async("message"))
-        races.after(Execution, "committed", lambda: loop.call_soon_threadsafe(first.cancel))
+        races.after(Recorder, "note_result", lambda: loop.call_soon_threadsafe(first.cancel))
         await asyncio.wait([first])
         return [first.cancelled(), await app.wait_for_async("message", timeout=0, default="lost")]
 

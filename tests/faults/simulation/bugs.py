@@ -18,6 +18,7 @@ from journal._core.jobs.model import reading, topics
 from journal._core.jobs.running import history
 from journal._core.jobs.running.branches import Replay
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import JobRecorder, Recorder
 from journal._core.jobs.services import rescue
 from journal._core.requests import Acquire, Run
 from journal._format import job_index as keys
@@ -116,7 +117,13 @@ _FLOW: Final = _CROWD | {"time": True, "steps": 500}
 _LIMITED: Final = _FLOW | {"call limits": True, "handler limit": True}
 
 JOB_BUGS: Final = {
-    "intent ignores the claim": Bug(Execution, "guards", lambda *_: {}, "claim|finished job", {"cancel-races": 0.5}),
+    "intent ignores the claim": Bug(
+        JobRecorder,
+        "build",
+        lambda _, *arguments: Recorder.build(*arguments),
+        "claim|finished job",
+        {"cancel-races": 0.5},
+    ),
     "suspension can be caught": Bug(Execution, "is_suspended", lambda *_: False, "after its suspension"),
     "delivery does not wake the job": Bug(
         topics, "has_changed", lambda *_: False, "stranded|idle", {"delivery-races": 1, "approval-timeout": None}

@@ -4,7 +4,7 @@
     history      what earlier executions have recorded
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
     path         parks a job whose replay has left that path
-    recording    writes the record of a call
+    recording    writes the record of a call; in a job, only while the claim is valid
     blocking     the one way in which a call waits; the job is suspended once every branch is blocked
     retries      counts attempts, schedules the next one, and holds what all calls of effects share
 

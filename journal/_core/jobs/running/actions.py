@@ -66,11 +66,11 @@ class RecordedAction:
         try:
             answer = yield from act
         except JobNotFoundError as error:  # If the handler does not go on, its next attempt may find the job.
-            execution.pin(call, "failed", error.reason, 0)
+            execution.recorder.pin(call, "failed", error.reason, 0)
             raise
         known = execution.history.record_of(call)
         if known is None or not known.answer:
-            yield from execution.record(call, answer=(int(answer),))
+            yield from execution.recorder.record(call, answer=(int(answer),))
         return answer
 
     def commit(self, decide: Decide) -> Steps[bool]:
@@ -83,7 +83,7 @@ class RecordedAction:
             return write
 
         try:
-            yield from self._execution.record_all([Update(self._call, {"answer": (1,)})], extra=act)
+            yield from self._execution.recorder.record_all([Update(self._call, {"answer": (1,)})], extra=act)
         except _Refused:
             return False
         return True
@@ -95,7 +95,7 @@ class RecordedAction:
         if execution.is_dry or execution.history.record_of(self._call):
             yield from execution.confirm_claim()
         else:
-            yield from execution.record(self._call)
+            yield from execution.recorder.record(self._call)
 
     def _reach(self) -> Steps[None]:
         """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
@@ -125,7 +125,7 @@ class RecordedAction:
     def _is_checked(self, recorded: CallRecord) -> bool:
         """Return whether a replay has to make a recorded delivery in the same way."""
         execution = self._execution
-        is_accepted = first_position(execution.calls[call_id(recorded)]) <= execution.job.path_accepted_at
+        is_accepted = first_position(execution.history.calls[call_id(recorded)]) <= execution.job.path_accepted_at
         return execution.handler.on_diverged == "park" and not recorded.seen_outcome and not is_accepted
 
     def _find_replaced(self) -> CallRecord | None:

@@ -68,7 +68,7 @@ class EffectInJob(AppCall):
         """Return the effect's result."""
         is_first = self._execution.use(self._record)
         yield from self._keep_to_path()
-        return (yield from self._execution.pinning_pruned(self._record, self._result(is_first)))
+        return (yield from self._execution.recorder.pinning_pruned(self._record, self._result(is_first)))
 
     def _result(self, is_first: bool) -> Steps[Any]:
         execution, call = self._execution, self.call
@@ -118,17 +118,17 @@ class EffectInJob(AppCall):
     def _present(self, state: State) -> Any:
         """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
         execution, call, entry = self._execution, self.call, state.record
-        row = execution.calls.get(call_id(self._record))
+        row = execution.history.calls.get(call_id(self._record))
         position = max(state.position, first_position(row) if row else 0)
         execution.settled.add(call.encoded_key)
         if entry.phase is FAILED:
-            execution.pin(self._record, "failed", entry.error, position)
+            execution.recorder.pin(self._record, "failed", entry.error, position)
             raise errors.EffectFailedError(call.key, entry.error or "", is_final=True)
         if entry.phase is UNCERTAIN:
             if self.spec.on_uncertain == "park":
                 error = errors.EffectUncertainError(call.key, ledger.record_of(state))
                 raise fail(execution, error)
-            execution.pin(self._record, "uncertain", None, position)
+            execution.recorder.pin(self._record, "uncertain", None, position)
             return self.uncertain(state)
         try:
             return self.value(state)
@@ -153,7 +153,7 @@ class EffectInJob(AppCall):
             if outcome := (yield from self._attempt(state)):
                 known = execution.history.record_of(self._record)
                 is_recorded = known is not None and not known.is_skipped
-                if is_recorded or (yield from execution.link(self._record, outcome, is_skipped=False)):
+                if is_recorded or (yield from execution.recorder.link(self._record, outcome, is_skipped=False)):
                     return outcome
             state = yield self.call.read_state()
 
@@ -196,9 +196,11 @@ class EffectInJob(AppCall):
         failure, self.failure = self.failure, None
         yield from self.permit.release()
         if failure is not None:
-            fields |= yield from self._execution.report(self._record, failure.error, is_lookup=failure.is_lookup)
+            fields |= yield from self._execution.recorder.report(
+                self._record, failure.error, is_lookup=failure.is_lookup
+            )
         if fields:
-            yield from self._execution.record(self._record, **fields)
+            yield from self._execution.recorder.record(self._record, **fields)
 
     def _after_failure(self, error: CallbackError | errors.EffectFailedError) -> Steps[State | None]:
         execution = self._execution
@@ -269,7 +271,7 @@ class EffectInJob(AppCall):
         if mark is None or not mark.confirmed_at:
             raise self._execution.wait("restored")
         # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
-        yield from self._execution.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
+        yield from self._execution.recorder.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
         self.probes, self._restore = False, None
 
     def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
@@ -302,7 +304,7 @@ class EffectInJob(AppCall):
         try:
             if not self._budget.allows_run():
                 raise _Exhausted
-            result = yield from execution.commit_intent(Update(self._record, fields), write, self.permit)
+            result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
         except (Delayed, _Exhausted):
             yield from self.keep_finding(write)
             raise

@@ -26,12 +26,12 @@ from journal._core.jobs.running.branches import (
     call_id,
 )
 from journal._core.jobs.running.history import History
-from journal._core.jobs.running.recording import Recorder, Update
+from journal._core.jobs.running.recording import JobRecorder, Update
 from journal._core.requests import Block, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallKind, CallRecord, JobRecord, ParkReason, WaitReason, WorkerRow
-from journal._store import Receipt, Row, Write, index_keys
+from journal._store import Row
 from journal._support import marks, redaction
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ CODE_REASONS: Final = ("code-changed", "diverged", "invalid-operation")
 """The reasons for parking that may not apply to a worker with other code."""
 
 
-class Execution(Recorder):
+class Execution:
     """The state that the calls of one execution share.
 
     Attributes:
@@ -78,8 +78,6 @@ class Execution(Recorder):
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
 
-    claim: Row[JobRecord]
-
     def __init__(
         self,
         app: AppContext,
@@ -89,13 +87,16 @@ class Execution(Recorder):
         *,
         is_dry: bool = False,
     ) -> None:
-        super().__init__(app, app.ctx)
+        self.app = app
+        self.ctx = app.ctx
         self.handler = handler
         self.claim = claim
         self.job = claim.record
         self.key = key_of(self.job)
         self.history = History(self.job)
-        self.calls = self.history.calls
+        self.recorder = JobRecorder(
+            app, claim, self.history, check_claim=self.check_claim, before_write=self.stop_if_dry
+        )
         self.replay = Replay(app, self.check)
         self.endings: list[Ending] = []
         self.settled: set[bytes] = set()
@@ -112,8 +113,6 @@ class Execution(Recorder):
         self.is_stopping = is_stopping
         self.on_suspend: Callable[[], None] = lambda: None
         self._has_ended = False
-        self._notes: dict[CallId, Update] = {}
-        self._saving: dict[str, OpenCall] = {}
         self._lock = app.new_lock()
 
     # The start
@@ -152,20 +151,16 @@ class Execution(Recorder):
 
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
-        return self._run(open_call, steps, self.notes())
-
-    def notes(self) -> list[Update]:
-        """Return what the handler has seen, and what is to be stored if it goes on."""
-        return list(self._notes.copy().values())
+        return self._run(open_call, steps, list(self.recorder.notes.copy().values()))
 
     def _run(self, open_call: OpenCall, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
         self.running.add(steps)
         try:
             self.check()
-            if self._notes:  # A task that the handler cancelled just before this call has only ended since.
-                notes = [note for note in self._notes.copy().values() if note in notes or _is_cancellation(note)]
-            if notes:
-                yield from self.save_notes(open_call, notes)
+            if current := self.recorder.notes.copy().values():
+                # A task that the handler cancelled just before this call has only ended since.
+                notes = [note for note in current if note in notes or "cancelled_after" in note.fields]
+                yield from self.recorder.save_notes(open_call, notes)
             return (yield from steps)
         except STORAGE_ERRORS as error:
             return self.postpone(error)
@@ -212,31 +207,11 @@ class Execution(Recorder):
             self.check()
             yield Block(open_call, seconds)
         self.check()
-        yield from self.record(call, cancelled_after=0)
+        yield from self.recorder.record(call, cancelled_after=0)
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
         return self.replay.take_turn(open_call, self.replay.rank_of(call_id(call)))
-
-    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int) -> None:
-        """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
-        self._notes[call_id(call)] = Update(call, {"seen_outcome": seen_outcome, "error": error, "outcome": outcome})
-
-    def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
-        """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
-        known = self.history.record_of(call)
-        if known and known.seen_outcome == "pruned":
-            raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
-        try:
-            return (yield from steps)
-        except errors.EffectPrunedError as error:
-            self.pin(call, "pruned", None, error.position)
-            raise
-
-    def link(self, call: CallRecord, outcome: Row[Any], **fields: Any) -> Steps[bool]:
-        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile."""
-        guards = {index_keys(outcome.record)[0]: outcome.position}
-        return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
 
     def note_cancelled(self, open_call: OpenCall) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""
@@ -247,20 +222,7 @@ class Execution(Recorder):
         fields: dict[str, Any] = {"cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1}
         if call.kind == "wait":
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
-        self._notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
-
-    def save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
-        """Store what the handler had seen when it made a call. One branch at a time does so for all."""
-        while unsaved := [note for note in notes if self._notes.get(call_id(note.call)) is note]:
-            if self._saving.setdefault("turn", open_call) is not open_call:
-                yield Pause(math.inf)
-                continue
-            try:
-                yield from self.record_all(unsaved)
-                for note in unsaved:
-                    self._notes.pop(call_id(note.call), None)
-            finally:
-                self._saving.clear()
+        self.recorder.notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
 
     @contextlib.contextmanager
     def overdue_after(self, seconds: float) -> Iterator[None]:
@@ -273,19 +235,6 @@ class Execution(Recorder):
             del self.deadlines[token]
 
     # The claim
-
-    def remember(self, row: Row[CallRecord]) -> None:
-        """Note the latest record of a call."""
-        self.history.remember(row)
-
-    def guards(self) -> dict[bytes, int]:
-        """Return the guard that makes a write conflict if the job was cancelled or taken over."""
-        self.stop_if_dry()
-        return {JOBS + self.key: self.claim.position}
-
-    def after_commit(self, conflicts: dict[bytes, Row[Any] | None]) -> None:
-        """Raise `Suspended` if a commit failed because the claim is gone."""
-        self.check_claim(conflicts.get(JOBS + self.key, self.claim))
 
     def check_claim(self, current: Row[JobRecord] | None) -> None:
         """Raise `Suspended` if the job's current row shows that it was cancelled or taken over."""
@@ -377,7 +326,7 @@ class Execution(Recorder):
         ending = max(self.endings, key=_precedence, default=Ending(event="complete", result=result))
         return replace(
             ending,
-            is_settled=all(key in self.settled for kind, key in self.calls if kind == "effect"),
+            is_settled=all(key in self.settled for kind, key in self.history.calls if kind == "effect"),
             used_values=self.history.inbox.used(),
             has_used_reservations=not self.limited_since,
         )
@@ -401,10 +350,6 @@ class Execution(Recorder):
             return 0
         newer = [number for number, worker in others.items() if worker.opened_after >= self.app.opened_after]
         return max(newer, key=lambda number: others[number].opened_after, default=0)
-
-
-def _is_cancellation(note: Update) -> bool:
-    return "cancelled_after" in note.fields
 
 
 def _precedence(ending: Ending) -> tuple[bool, bool, int]:

@@ -9,13 +9,12 @@ import math
 
 from journal._codec.keys import decode_key
 from journal._core.jobs.model.declarations import POLL_SECONDS
-from journal._core.jobs.model.states import appended, supersede
+from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.branches import QUIET_SECONDS, Missing, OpenCall, first_position
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.retries import back_off
 from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import CallRecord, Divergence
-from journal._store import Receipt, Row
 
 
 def check_path(execution: Execution, open_call: OpenCall, action: str, call: CallRecord) -> Steps[None]:
@@ -29,16 +28,11 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
         # Code that has no call of `patched` here is running the job, as after a rollback.
         is_bypassed_patch = open_call.is_main and row.record.is_main
         if row.record.kind == "effect" or is_bypassed_patch:
-            yield from _mark_skipped(execution, row)
+            write = supersede(row, execution.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
+            yield from execution.recorder.record_all(
+                [], write
+            )  # This conflicts if a branch has reached the call after all.
             execution.replay.skippable.pop(name, None)
-
-
-def _mark_skipped(execution: Execution, row: Row[CallRecord]) -> Steps[None]:
-    """Mark the call that `row` was at the start. A conflict means that a branch has reached it after all."""
-    write = supersede(row, execution.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
-    result = yield from execution.record_all([], write)
-    if isinstance(result, Receipt):
-        execution.remember(appended(result)[0])
 
 
 def diverge(execution: Execution, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
@@ -79,7 +73,7 @@ def conclude(execution: Execution, open_call: OpenCall, *, saves_notes: bool) ->
         if missing := (yield from execution.replay.find_missing(open_call, _patience(execution))):
             raise diverge(execution, "complete the job", missing)
     if saves_notes:
-        yield from execution.save_notes(open_call, execution.notes())
+        yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.values()))
 
 
 def _patience(execution: Execution) -> float:

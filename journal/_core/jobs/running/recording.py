@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import msgspec
 
+from journal import errors
 from journal._codec.keys import decode_key
 from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model.declarations import AppContext
-from journal._core.jobs.model.states import combine, supersede
-from journal._core.jobs.running.branches import CallId, call_id, first_position
-from journal._core.requests import Context, Log, Steps
+from journal._core.jobs.model.states import appended, combine, supersede
+from journal._core.jobs.running.branches import CallId, OpenCall, call_id, first_position
+from journal._core.jobs.running.history import History
+from journal._core.requests import Context, Log, Pause, Steps
+from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
 from journal._store import Conflict, Decision, Reader, Receipt, Row, Write, index_keys
 from journal._support.redaction import error_text, traceback_text
+
+T = TypeVar("T")
 
 
 class Update(msgspec.Struct, frozen=True, eq=False):
@@ -30,7 +36,7 @@ Extra = Callable[[Reader], Write]
 
 
 class Recorder:
-    """Writes the records of a direct call. `Execution` extends it for jobs.
+    """Writes the records of a direct call. `JobRecorder` extends it for jobs.
 
     Attributes:
         ctx: The app's context.
@@ -49,13 +55,6 @@ class Recorder:
         """Note the latest record of a call."""
         self.calls[call_id(row.record)] = row
 
-    def guards(self) -> dict[bytes, int]:
-        """Return the guards that every write of this caller needs."""
-        return {}
-
-    def after_commit(self, conflicts: dict[bytes, Row[Any] | None]) -> None:
-        """React to a commit. `conflicts` has the current row for each guard if it failed, and is otherwise empty."""
-
     def record(self, call: CallRecord, write: Write | None = None, **fields: Any) -> Steps[Receipt | Conflict]:
         """Commit a new version of `call` that has `fields`, together with `write`."""
         return self.record_all([Update(call, fields)], write)
@@ -67,35 +66,34 @@ class Recorder:
         write = write or Write()
         while True:
             own = self.build(updates)
-            whole = combine([write, own, Write(self.guards())])
-            result = yield _with_extra(whole, extra)
+            result = yield _with_extra(combine([write, own]), extra)
+            self.note_result(own, result)
             if isinstance(result, Receipt):
-                self.committed(own, result.position + len(write.records))
                 return Receipt(write, result.position)
-            self.after_commit(result.rows)
             if not result.failed(own.guards):
                 return result
-            for update in updates:
-                if row := result.rows[
-                    index_keys(update.call)[0]
-                ]:  # Another branch or a worker has written the same call.
-                    self.remember(row)
-                else:  # Retention may have deleted an earlier direct call.
-                    self.calls.pop(call_id(update.call), None)
 
     def build(self, updates: Sequence[Update]) -> Write:
-        """Return the write that applies updates. Once it is committed, pass it to `committed`."""
+        """Return the write that applies updates. Pass the result of its commit to `note_result`."""
         at, writes = self.ctx.now(), []
         for update in updates:
             row = self.calls.get(call_id(update.call)) or Row(b"", 0, update.call)
             writes.append(supersede(row, at, **{"first": first_position(row), "traceback": None, **update.fields}))
         return combine(writes)
 
-    def committed(self, own: Write, position: int) -> None:
-        """Note that the records of a write from `build` were appended from a position on."""
-        for offset, record in enumerate(own.records):
-            self.remember(Row(b"", position + offset, cast("CallRecord", record)))
-        self.after_commit({})
+    def note_result(self, own: Write, result: Receipt | Conflict) -> None:
+        """Note the latest records of calls, after the commit of a write that included `own` from `build`."""
+        if isinstance(result, Receipt):
+            for row in appended(result):
+                if isinstance(row.record, CallRecord):
+                    self.remember(row)
+            return
+        calls = {index_keys(record)[0]: cast("CallRecord", record) for record in own.records}
+        for key in result.failed(own.guards):
+            if row := result.rows[key]:  # Another branch or a worker has written the same call.
+                self.remember(row)
+            else:  # Retention may have deleted an earlier direct call.
+                self.calls.pop(call_id(calls[key]), None)
 
     def commit_intent(self, update: Update, write: Write, permit: Permit) -> Steps[Receipt | Conflict]:
         """Commit an effect's intent with its call and its limits. Raise `Delayed` if it may not start now."""
@@ -117,6 +115,88 @@ class Recorder:
         yield Log("warning", "lookup_raised" if is_lookup else f"{call.kind}_raised", subject | fields)
         self.app.on_error(error, self.claim)
         return fields
+
+
+class JobRecorder(Recorder):
+    """Writes the records of a job's calls. Every write conflicts if the job was cancelled or taken over.
+
+    `check_claim` gets the job's current row after each commit. It and `before_write` may raise `Suspended`.
+
+    Attributes:
+        notes: The failures and cancellations that the handler has seen. They are stored if it goes on to another call.
+    """
+
+    claim: Row[JobRecord]
+
+    def __init__(
+        self,
+        app: AppContext,
+        claim: Row[JobRecord],
+        history: History,
+        *,
+        check_claim: Callable[[Row[JobRecord] | None], None],
+        before_write: Callable[[], None],
+    ) -> None:
+        super().__init__(app, app.ctx)
+        self.claim = claim
+        self.calls = history.calls
+        self.notes: dict[CallId, Update] = {}
+        self._key = key_of(claim.record)
+        self._history = history
+        self._check_claim = check_claim
+        self._before_write = before_write
+        self._saving: dict[str, OpenCall] = {}
+
+    def remember(self, row: Row[CallRecord]) -> None:
+        """Note the latest record of a call, unless it belongs to a job that this one has acted on."""
+        if row.record.job == self._key:
+            self._history.remember(row)
+
+    def build(self, updates: Sequence[Update]) -> Write:
+        """Also guard the claim."""
+        self._before_write()
+        return combine([super().build(updates), Write({JOBS + self._key: self.claim.position})])
+
+    def note_result(self, own: Write, result: Receipt | Conflict) -> None:
+        """First check the claim. If the commit has succeeded, that is still the job's row."""
+        current: Row[JobRecord] | None = self.claim
+        if isinstance(result, Conflict):
+            current = result.rows.get(JOBS + self._key, current)
+        self._check_claim(current)
+        super().note_result(own, result)
+
+    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int) -> None:
+        """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
+        self.notes[call_id(call)] = Update(call, {"seen_outcome": seen_outcome, "error": error, "outcome": outcome})
+
+    def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
+        """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
+        known = self._history.record_of(call)
+        if known and known.seen_outcome == "pruned":
+            raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
+        try:
+            return (yield from steps)
+        except errors.EffectPrunedError as error:
+            self.pin(call, "pruned", None, error.position)
+            raise
+
+    def link(self, call: CallRecord, outcome: Row[Any], **fields: Any) -> Steps[bool]:
+        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile."""
+        guards = {index_keys(outcome.record)[0]: outcome.position}
+        return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
+
+    def save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
+        """Store what the handler had seen when it made a call. One branch at a time does so for all."""
+        while unsaved := [note for note in notes if self.notes.get(call_id(note.call)) is note]:
+            if self._saving.setdefault("turn", open_call) is not open_call:
+                yield Pause(math.inf)
+                continue
+            try:
+                yield from self.record_all(unsaved)
+                for note in unsaved:
+                    self.notes.pop(call_id(note.call), None)
+            finally:
+                self._saving.clear()
 
 
 def _with_extra(write: Write, extra: Extra | None) -> Write | Decision:

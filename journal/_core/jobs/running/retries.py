@@ -240,7 +240,9 @@ def retry_call(
 def _abandoned_failures(execution: Execution, call: CallRecord) -> int:
     """Count the failed calls of a function that were recorded after the last one that this execution has reached."""
     earlier = {
-        name: row for name, row in execution.calls.copy().items() if first_position(row) < execution.claim.position
+        name: row
+        for name, row in execution.history.calls.copy().items()
+        if first_position(row) < execution.claim.position
     }
     if call_id(call) in earlier:  # Its key is stable. Other branches may just not have reached their calls yet.
         return 0

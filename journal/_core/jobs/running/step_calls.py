@@ -41,7 +41,7 @@ class StepInJob:
         is_first = execution.use(self._record)
         yield from execution.reach(self._turn, self._record)
         yield from execution.take_turn(self._turn, self._record)
-        return (yield from execution.pinning_pruned(self._record, self._result(is_first)))
+        return (yield from execution.recorder.pinning_pruned(self._record, self._result(is_first)))
 
     def _result(self, is_first: bool) -> Steps[Any]:
         execution = self._execution
@@ -68,7 +68,7 @@ class StepInJob:
             if result := (yield from self._attempt(is_new)):
                 known = execution.history.record_of(self._record)
                 is_recorded = self._is_recorded or (known is not None and not known.runs)
-                if is_recorded or (yield from execution.link(self._record, result, runs=0)):
+                if is_recorded or (yield from execution.recorder.link(self._record, result, runs=0)):
                     return result
             is_new = False
 
@@ -96,8 +96,8 @@ class StepInJob:
         is_exhausted = not retry.allows(fields["runs"])
         raises = is_exhausted and self._policy.on_exhausted == "raise" and not marks.is_misuse(error)
         fields["has_given_up"] = raises or is_permanent(self._policy, error)
-        fields |= yield from execution.report(self._record, error)
-        yield from execution.record(self._record, **fields)
+        fields |= yield from execution.recorder.report(self._record, error)
+        yield from execution.recorder.record(self._record, **fields)
 
         if fields["has_given_up"]:
             raise self._failure()
@@ -110,9 +110,9 @@ class StepInJob:
 
     def _failure(self) -> errors.EffectFailedError:
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""
-        row = self._execution.calls[call_id(self._record)]
+        row = self._execution.history.calls[call_id(self._record)]
         if not row.record.seen_outcome:
-            self._execution.pin(self._record, "failed", row.record.error, row.position)
+            self._execution.recorder.pin(self._record, "failed", row.record.error, row.position)
         return errors.EffectFailedError(self._call.key, row.record.error or "", is_final=True)
 
     # The methods of `StepSupervisor`
@@ -129,7 +129,7 @@ class StepInJob:
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""
-        result = yield from self._execution.record(self._record, write, runs=0, error=None)
+        result = yield from self._execution.recorder.record(self._record, write, runs=0, error=None)
         self._is_recorded = isinstance(result, Receipt)
         return result
 

@@ -60,7 +60,7 @@ class Submitter(msgspec.Struct, frozen=True):
         """
         not_before = self._end_of(delay)
         labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
-        commit = _Commit(self.handler, not_before, self.root, labels, parent, calls)
+        commit = _Commit(self.handler, not_before, self.root, labels, parent, calls or {})
         stream = self.handler.stream
         results = yield from append.append(
             self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
@@ -118,7 +118,7 @@ class Submitter(msgspec.Struct, frozen=True):
             ]
             if existing:
                 watches = yield from self._watches(execution, by_id, calls)
-                yield from execution.record_all(existing + watches)
+                yield from execution.recorder.record_all(existing + watches)
         return [_epoch_of(execution, calls[op_id]) for op_id, _ in items]
 
     def _watches(
@@ -140,7 +140,7 @@ class Submitter(msgspec.Struct, frozen=True):
         execution.stop_if_dry()
         unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
         if unrecorded:
-            yield from execution.record_all(unrecorded)
+            yield from execution.recorder.record_all(unrecorded)
         else:
             yield from execution.confirm_claim()
 
@@ -179,7 +179,7 @@ class Submitter(msgspec.Struct, frozen=True):
             return
         stream, submitted = self.handler.stream, execution.history.submitted
         if stream not in submitted:
-            recorded = [row.record for row in execution.calls.copy().values()]
+            recorded = [row.record for row in execution.history.calls.copy().values()]
             op_ids = [str(decode_key(each.key)[1]) for each in recorded if (each.kind, each.name) == ("submit", stream)]
             submitted[stream] = yield Read(partial(_read_operations, stream=stream, op_ids=op_ids), is_long=True)
         operation = submitted[stream].get(op_id)  # If it is missing, it may be in the outbox.
@@ -213,29 +213,20 @@ class _Commit(msgspec.Struct, frozen=True):
     root: int
     labels: dict[str, Labels]
     parent: Execution | None
-    calls: dict[str, CallRecord] | None
+    calls: dict[str, CallRecord]
 
     def commit(self, request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
         retired_key = keys.RETIRED + self.handler.name.encode()
         records = [record for number, operation in enumerate(operations) for record in self._records(operation, number)]
-        writes = [Write({retired_key: 0}, records)]
         own = Write()
-        if self.parent is not None and self.calls is not None:
+        if self.parent is not None:
             updates = [Update(self.calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
-            own = self.parent.build(updates)
-            writes += [own, Write(self.parent.guards())]
-        extra = combine(writes)
-        result = yield append.extended(request, extra)
-        if isinstance(result, Receipt):
-            if self.parent is not None:
-                self.parent.committed(own, result.position + len(operations) + len(records))
-            return result
-        if result.rows[retired_key]:
+            own = self.parent.recorder.build(updates)
+        result: Receipt | Conflict = yield append.extended(request, combine([Write({retired_key: 0}, records), own]))
+        if isinstance(result, Conflict) and result.rows[retired_key]:
             raise _retired(self.handler)
         if self.parent is not None:
-            self.parent.after_commit(result.rows)
-            for row in filter(None, map(result.rows.get, own.guards)):  # Another branch has submitted the same ID.
-                self.parent.remember(row)
+            self.parent.recorder.note_result(own, result)
         return result
 
     def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:

@@ -94,7 +94,7 @@ def _block(
 ) -> Steps[None]:
     """Record the wait with its deadline if it is new, and block until it may be over."""
     if execution.history.record_of(call) is None:
-        yield from execution.record(call)
+        yield from execution.recorder.record(call)
     yield from block(execution, open_call, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
 
 
@@ -119,7 +119,7 @@ def sleep(execution: Execution, open_call: OpenCall, name: Any, duration: Any) -
     yield from _take_turn(execution, open_call, call.due_at)
     # The end needs a position in the log only if replays have to order it among other branches.
     if execution.history.record_of(call) is None or not open_call.is_main:
-        yield from execution.record(call, answer=())
+        yield from execution.recorder.record(call, answer=())
 
 
 def wait_for(
@@ -157,7 +157,7 @@ def _take_value(
         if event := inbox.next_value(call.name):
             if (yield from _fits(execution, call, event, codec)):
                 yield from _take_turn(execution, open_call, event.record.at, event.position)
-                yield from execution.record(call, answer=(event.position,))
+                yield from execution.recorder.record(call, answer=(event.position,))
                 return (event.position,)
         elif not _is_due(execution, call):
             yield from _block(execution, open_call, call, "event", topics=(topics.event_topic(call.name),))
@@ -174,7 +174,7 @@ def _fits(execution: Execution, call: CallRecord, event: Row[MessageRecord], cod
     else:
         return True
     rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
-    yield from execution.record_all([], rejection)
+    yield from execution.recorder.record_all([], rejection)
     yield Read(partial(execution.history.inbox.read, name=call.name))
     return False
 
@@ -193,7 +193,7 @@ def _expire(execution: Execution, open_call: OpenCall, call: CallRecord) -> Step
         return Write() if first.record.error is None else supersede(first, now, value=None, error=None)
 
     try:
-        result = yield from execution.record_all([Update(call, {"answer": ()})], extra=expiry)
+        result = yield from execution.recorder.record_all([Update(call, {"answer": ()})], extra=expiry)
     except _ValueArrived:
         execution.replay.give_way(open_call)
         yield Read(partial(execution.history.inbox.read, name=call.name))
@@ -226,7 +226,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
     target = finished[topic]
     yield from _take_turn(execution, open_call, target.record.at, target.position)
     if not open_call.is_main:
-        yield from execution.record(call, answer=(0,))
+        yield from execution.recorder.record(call, answer=(0,))
     return target
 
 
@@ -298,7 +298,9 @@ def _gather(
     else:
         yield from _take_turn(execution, open_call, call.due_at)
     answer = set(chosen)
-    yield from execution.record(call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer))
+    yield from execution.recorder.record(
+        call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer)
+    )
     return answer
 
 
@@ -312,7 +314,7 @@ def _record_sources(
         watch = CallRecord(execution.key, "watch", keys.key_of(row.record), row.record.handler)
         if row.record.parent != execution.key and execution.history.record_of(watch) is None:
             updates[call_id(watch)] = Update(watch, {})
-    yield from execution.record_all(list(updates.values()))
+    yield from execution.recorder.record_all(list(updates.values()))
     # Retention may have deleted a job before its watch was committed. The wait would then never end.
     watched = [row.record for row in jobs if row.record.parent != execution.key]
     if watched:
@@ -369,7 +371,7 @@ def _decide_patch(execution: Execution, open_call: OpenCall, call: CallRecord) -
     is_new = not any(other.kind != "patch" and not other.is_skipped for other in unreached)
     execution.patches.setdefault(name, is_new)
     if not execution.is_dry:
-        yield from execution.record(call, answer=(int(execution.patches[name]),), is_skipped=False)
+        yield from execution.recorder.record(call, answer=(int(execution.patches[name]),), is_skipped=False)
     return execution.patches[name]
 
 
