@@ -62,18 +62,28 @@ class DecisionReader(QueryReader):
 class _UnknownResultError(BaseException):
     """Ends a function at the first query that has not been sent."""
 
-    def __init__(self, query: bytes) -> None:
-        self.query = query
-
 
 class _PrefetchReader(QueryReader):
+    """Runs functions up to their first query that has no result yet, and collects those queries in `unsent`."""
+
     def __init__(self, results: Results) -> None:
+        self.unsent: dict[bytes, None] = {}
         self.has_read = False
         self._results = results
 
+    def run(self, function: Callable[[Reader], Any]) -> bool:
+        """Run a function, and return whether it was interrupted. `has_read` is then whether it got any result."""
+        self.has_read = False
+        try:
+            function(self)
+        except _UnknownResultError:
+            return True
+        return False
+
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         if query not in self._results:
-            raise _UnknownResultError(query)
+            self.unsent[query] = None
+            raise _UnknownResultError
         self.has_read = True
         return unpack(self._results[query])
 
@@ -92,36 +102,25 @@ def prefetch(session: ServerSession, writes: Sequence[Pending]) -> Results:
         waiting = [(pending, decision) for pending, decision in waiting if decision.prefetch >= level]
         if len(waiting) < 2:
             return results
-        queries: dict[bytes, None] = {}
-        interrupted = []
-        for pending, decision in waiting:
-            query = _next_query(pending, decision, results)
-            if query is not None:
-                queries[query] = None
-                interrupted.append((pending, decision))
-        if queries:
-            results.update(zip(queries, session.read_unconfirmed(list(queries)), strict=True))
-        waiting = interrupted
+        reader = _PrefetchReader(results)
+        waiting = [(pending, decision) for pending, decision in waiting if _decide_ahead(pending, decision, reader)]
+        if reader.unsent:
+            results.update(zip(reader.unsent, session.read_unconfirmed(list(reader.unsent)), strict=True))
 
 
 def first_queries(functions: Iterable[Callable[[Reader], Any]]) -> list[bytes]:
-    """Return the first query of each function. The functions must read something, and do nothing else before."""
-    queries = []
+    """Return the first queries of functions. The functions must read something, and do nothing else before."""
+    reader = _PrefetchReader({})
     for function in functions:
-        try:
-            function(_PrefetchReader({}))
-        except _UnknownResultError as unknown:
-            queries.append(unknown.query)
-    return queries
+        reader.run(function)
+    return list(reader.unsent)
 
 
-def _next_query(pending: Pending, decision: Decision, results: Results) -> bytes | None:
-    reader = _PrefetchReader(results)
+def _decide_ahead(pending: Pending, decision: Decision, reader: _PrefetchReader) -> bool:
+    """Run a decision up to its first unsent query, and return whether it has one."""
     try:
-        decision.decide(reader, {})
-    except _UnknownResultError as unknown:
-        return unknown.query
+        return reader.run(lambda source: decision.decide(source, {}))
     except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
         if not (reader.has_read and isinstance(error, Exception)):
             pending.result = error
-    return None
+    return False
