@@ -302,7 +302,7 @@ class Dispatcher:
             now = time.monotonic()
             self._batch_until = now + min((now - started) / 4, POLL_SECONDS)
         self.note(outcome.changed)
-        for (ended, write), result in zip(endings, outcome.results, strict=True):
+        for (ended, write), result in zip(endings, outcome.endings, strict=True):
             self._after_ending(ended, write, result)
         for error in outcome.errors:
             self._report(error)
@@ -314,7 +314,6 @@ class Dispatcher:
             self._endings[ended] = end_execution(runner.execution.claim, ended.ending, session.ctx.now())
             return
         if isinstance(result, BaseException):
-            self._report(result)
             if not self.is_background:
                 self._is_stopping = True
             elif isinstance(result, JournalUnavailableError | JournalBusyError) and not self._is_stopping:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -48,14 +48,14 @@ class Round(msgspec.Struct):
     """The result of `Queue.claim`.
 
     Attributes:
-        results: The result of each write that shared the commit.
+        endings: The result of each write that recorded how a job has ended.
         changed: All job records that the commit appended.
-        errors: The errors that kept some jobs from being claimed.
+        errors: The errors that kept some jobs from being claimed, or their endings from being recorded.
         has_progressed: Whether another round may achieve something at once.
     """
 
     claims: list[Claim] = []
-    results: list[Result] = []
+    endings: list[Result] = []
     changed: list[Row[JobRecord]] = []
     errors: list[BaseException] = []
     has_progressed: bool = False
@@ -76,6 +76,13 @@ class _Choice(msgspec.Struct):
     counts: tuple[bytes, ...] = ()
     write: Write | None = None
     needs_slot: bool = True
+
+
+class _Part(msgspec.Struct, frozen=True):
+    """One of the writes of a round. `note` takes account of its result, and returns whether that is progress."""
+
+    request: Write | Decision
+    note: Callable[[Round, Result], bool]
 
 
 class Queue:
@@ -374,9 +381,9 @@ class Queue:
     # Claiming
 
     def claim(
-        self, slots: int, others: Sequence[Write | Decision], *, is_busy: bool, has_suspect: bool
+        self, slots: int, endings: Sequence[Write | Decision], *, is_busy: bool, has_suspect: bool
     ) -> Steps[Round]:
-        """Claim up to `slots` jobs. The writes in `others` are applied first, in the same commit.
+        """Claim up to `slots` jobs. The `endings` of other jobs are applied first, in the same commit.
 
         `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
         `has_suspect` is whether one of those is a job whose process has died twice.
@@ -389,22 +396,31 @@ class Queue:
         choices = yield from self._choose(slots, excluded, outcome.errors)
 
         now = self._app.ctx.now()
-        limited = [choice for choice in choices if choice.counts and choice.write is None]
-        groups = [[choice] for choice in choices if not choice.counts or choice.write is not None]
-        requests: list[Write | Decision] = [self._write(group[0], now) for group in groups]
-        if limited:
-            groups.append(limited)
-            requests.append(Decision(partial(self._claim_limited, limited, now)))
-        cursors = self._cursor_writes(now) if others or requests or not is_busy else {}
-        if others or requests or cursors:
-            jobs = [choice.job.row.record for choice in choices]
-            checks = [Decision(partial(cancel_if_below_mark, job, now)) for job in jobs if job.parent]
-            results = yield Together([*others, *checks, *requests, *cursors.values()])
-            del results[len(others) : len(others) + len(checks)]  # If one has cancelled its job, the claim conflicts.
-            outcome.results = results[: len(others)]
-            self._note_results(outcome, results, groups, list(cursors))
+        parts = [_Part(ending, _note_ending) for ending in endings]
+        jobs = [choice.job.row.record for choice in choices]
+        # If one of these cancels its job, the claim conflicts, and that result is the one that counts.
+        parts += [
+            _Part(Decision(partial(cancel_if_below_mark, job, now)), lambda *_: False) for job in jobs if job.parent
+        ]
+        parts += self._claims(choices, now)
+        if parts or not is_busy:
+            parts += self._cursors(now)
+        if parts:
+            results = yield Together([part.request for part in parts])
+            self._note_results(outcome, parts, results)
         self._drop_idle_lanes()
         return outcome
+
+    def _claims(self, choices: list[_Choice], now: int) -> Iterator[_Part]:
+        """Yield a write for each job, except that those with limits share one decision."""
+        limited = []
+        for choice in choices:
+            if choice.counts and choice.write is None:
+                limited.append(choice)
+            else:
+                yield _Part(self._write(choice, now), partial(self._note_choices, [choice]))
+        if limited:
+            yield _Part(Decision(partial(self._claim_limited, limited, now)), partial(self._note_choices, limited))
 
     def _write(self, choice: _Choice, now: int, **fields: Any) -> Write:
         """Return the write that claims a job, or that `_prepare` has put in its place."""
@@ -459,36 +475,24 @@ class Queue:
         write.answer = blocked, full
         return write
 
-    def _cursor_writes(self, now: int) -> dict[Backlog, Write]:
-        writes = {}
+    def _cursors(self, now: int) -> Iterator[_Part]:
         for name, lanes in self._lanes.items():
             backlog = lanes.get(b"")
             if isinstance(backlog, Backlog) and (position := backlog.take_cursor()) is not None:
-                writes[backlog] = intake.save_cursor(self.handlers[name], position, now)
-                writes[backlog].basis = backlog.basis
-        return writes
+                write = intake.save_cursor(self.handlers[name], position, now)
+                write.basis = backlog.basis
+                yield _Part(write, partial(_note_cursor, backlog))
 
-    def _note_results(
-        self, outcome: Round, results: list[Result], groups: list[list[_Choice]], backlogs: list[Backlog]
-    ) -> None:
-        for result in results:
-            if isinstance(result, Receipt):
-                rows = appended(result)
-                self.observe(rows)
-                outcome.changed += [row for row in rows if isinstance(row.record, JobRecord)]
-        own = results[len(outcome.results) :]
-        advanced = [self._note_choices(outcome, group, result) for group, result in zip(groups, own, strict=False)]
-        for backlog, result in zip(backlogs, own[len(groups) :], strict=True):
-            if isinstance(result, Receipt):
-                advanced.append(backlog.has_more)  # The pages that were read may have had only cancelled jobs.
-            else:
-                backlog.forget()
-                backlog.has_more = False
-        outcome.errors += [result for result in own if isinstance(result, BaseException)]
-        has_failed = any(isinstance(result, BaseException) for result in results)
-        outcome.has_progressed = bool(outcome.claims) or ((bool(outcome.results) or any(advanced)) and not has_failed)
+    def _note_results(self, outcome: Round, parts: list[_Part], results: list[Result]) -> None:
+        rows = [row for result in results if isinstance(result, Receipt) for row in appended(result)]
+        self.observe(rows)
+        outcome.changed = [row for row in rows if isinstance(row.record, JobRecord)]
+        advanced = [part.note(outcome, result) for part, result in zip(parts, results, strict=True)]
+        errors = [result for result in results if isinstance(result, BaseException)]
+        outcome.errors += errors
+        outcome.has_progressed = bool(outcome.claims) or (any(advanced) and not errors)
 
-    def _note_choices(self, outcome: Round, choices: list[_Choice], result: Result) -> bool:
+    def _note_choices(self, choices: list[_Choice], outcome: Round, result: Result) -> bool:
         """Take account of the write for some jobs. Return false if it found only that their limits are full."""
         if not isinstance(result, Receipt):
             for choice in choices:
@@ -516,6 +520,18 @@ class Queue:
                 del lanes[prefix]
             if not lanes:
                 del self._lanes[name]
+
+
+def _note_ending(outcome: Round, result: Result) -> bool:
+    outcome.endings.append(result)
+    return True
+
+
+def _note_cursor(backlog: Backlog, _: Round, result: Result) -> bool:
+    if not isinstance(result, Receipt):
+        backlog.forget()
+        backlog.has_more = False
+    return backlog.has_more  # The pages that were read may have had only cancelled jobs.
 
 
 def _read_head(reader: Reader) -> int:
