@@ -98,7 +98,7 @@ class Replay:
         patched_waits: The waits that newer code may have started, each with the patch that suggests so: one that the
             execution has not reached, or that has chosen the old code. The execution must not go around these waits.
         skippable: Those of them that are effects which certainly did not happen, or patches.
-        outcomes: For each call that had an outcome when the execution began, the position of that outcome.
+        outcomes: For each call that had an outcome when the execution began, its rank: the position of that outcome.
         blocked: The calls in progress that are waits, or are delayed by a limit.
         progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
         may_call: Returns whether a branch may make another call although none of the calls in progress returns.
@@ -112,7 +112,7 @@ class Replay:
         self.required: dict[CallId, CallRecord] = {}
         self.patched_waits: dict[CallId, CallId] = {}
         self.skippable: dict[CallId, Row[CallRecord]] = {}
-        self.outcomes: dict[CallId, int] = {}
+        self.outcomes: dict[CallId, Rank] = {}
         self.turns: set[OpenCall] = set()
         self.blocked: dict[OpenCall, Wait] = {}
         self.may_call: Callable[[], bool] = lambda: True
@@ -176,11 +176,6 @@ class Replay:
         """Make every call in progress check whether the execution is ending."""
         for open_call in self.turns.copy():
             open_call.wake()
-
-    def rank_of(self, call: CallId) -> Rank:
-        """Return the rank of a call for `take_turn`."""
-        position = self.outcomes.get(call)
-        return UNRECORDED if position is None else (position,)
 
     def take_turn(self, open_call: OpenCall, rank: Rank) -> Steps[None]:
         """Wait for the calls in progress that have a lower rank.

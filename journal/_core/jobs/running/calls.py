@@ -18,8 +18,8 @@ from journal._core.jobs.running.branches import OpenCall, call_id, first_positio
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.path import check_path
 from journal._core.jobs.running.recording import Update
-from journal._core.jobs.running.retries import AppCall, Budget, back_off, fail, retry_call
-from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
+from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
+from journal._core.requests import CallbackError, Reconcile, Steps
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
@@ -28,10 +28,6 @@ _LOOKUP_OVERDUE_SECONDS: Final = 30
 """A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
 
 State = Row[EffectEntry]
-
-
-class _Exhausted(Suspended):
-    """Raised instead of starting an attempt that the effect's `retry` does not allow."""
 
 
 class EffectInJob(AppCall):
@@ -180,7 +176,7 @@ class EffectInJob(AppCall):
         except Delayed as delayed:
             yield from self.permit.release()
             yield from block_delayed(execution, self._turn, self.spec, self.permit, delayed)
-        except _Exhausted:
+        except AttemptRefused:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)
         except errors.EffectInFlightError:
@@ -293,7 +289,7 @@ class EffectInJob(AppCall):
 
     # The methods of `Supervisor`
 
-    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+    def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Count the run and store the arguments with the intent, if the job may run the effect now."""
         execution = self._execution
         execution.check()
@@ -301,32 +297,23 @@ class EffectInJob(AppCall):
         fields = {"arguments": self._record.arguments, "is_skipped": False, **self._budget.counted(runs=1)}
         if known and known.arguments and self.call.request is None:  # They mean the same as the new ones.
             del fields["arguments"]
-        try:
-            if not self._budget.allows_run():
-                raise _Exhausted
-            result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
-        except (Delayed, _Exhausted):
-            yield from self.keep_finding(write)
-            raise
+        if not self._budget.allows_run():
+            raise AttemptRefused
+        result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
         self._has_run = isinstance(result, Receipt)
-        self._note_started()
+        execution.note_started(self._turn, self.spec, self.permit)
         return result
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
         self._execution.check()
         yield from self.take_permit()
-        self._note_started()
+        self._execution.note_started(self._turn, self.spec, self.permit)
         with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
             return (yield from self.ask(request))
 
     def check_negative_answer(self, asked_at: int) -> Steps[None]:
         """Also end the call if the effect has no attempts left, and its job is to be parked."""
         if not self.may_repeat and self.spec.on_exhausted == "park":
-            raise _Exhausted  # The effect stays as it is, so that `Job.retry` can repeat it.
+            raise AttemptRefused  # The effect stays as it is, so that `Job.retry` can repeat it.
         yield from super().check_negative_answer(asked_at)
-
-    def _note_started(self) -> None:
-        self._execution.replay.unblock(self._turn)
-        if self.spec.limits or self.permit.was_delayed:
-            self._execution.limited_since = 0

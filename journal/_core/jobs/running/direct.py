@@ -18,7 +18,7 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import AppCall, Failure, is_permanent
+from journal._core.jobs.running.retries import AppCall, AttemptRefused, Failure, is_permanent
 from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
@@ -128,14 +128,10 @@ class DirectCall(AppCall):
                 raise
         return None
 
-    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+    def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Store the arguments with the intent."""
         fields = {"arguments": self._record.arguments, "due_at": 0, "failed_lookups": 0, "error": None}
-        try:
-            return (yield from self._recorder.commit_intent(Update(self._record, fields), write, self.permit))
-        except Delayed:
-            yield from self.keep_finding(write)
-            raise
+        return self._recorder.commit_intent(Update(self._record, fields), write, self.permit)
 
     def commit_success(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the outcome, and cancel the workers' later check of this call.
@@ -195,17 +191,14 @@ class BackgroundLookup(AppCall):
         self._recorder = Recorder(app, call.ctx)
         self._resend_after: int | None = None
 
-    def commit_intent(self, write: Write) -> Steps[Any]:
+    def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Allow only the one attempt that an operator requested, and only while that request is the last event."""
-        if getattr(write.records[-1], "previous", 0) == self._resend_after:
-            yield from self.permit.release()
-            return (
-                yield from self._recorder.record_all(
-                    [], write, self.permit.taker(write.records[-1].at, checks_pause=True)
-                )
-            )
-        yield from self.keep_finding(write)
-        raise Suspended
+        if getattr(write.records[-1], "previous", 0) != self._resend_after:
+            raise AttemptRefused
+        yield from self.permit.release()
+        return (
+            yield from self._recorder.record_all([], write, self.permit.taker(write.records[-1].at, checks_pause=True))
+        )
 
     def run(self) -> Steps[None]:
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""

@@ -16,10 +16,12 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import TypeMismatchError
 from journal._core.jobs.changes import endings
 from journal._core.jobs.changes.endings import Ending
+from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model import reading
-from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, HandlerSpec
+from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec, HandlerSpec
 from journal._core.jobs.running.branches import (
     QUIET_SECONDS,
+    UNRECORDED,
     CallId,
     OpenCall,
     Replay,
@@ -211,7 +213,13 @@ class Execution:
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
-        return self.replay.take_turn(open_call, self.replay.rank_of(call_id(call)))
+        return self.replay.take_turn(open_call, self.replay.outcomes.get(call_id(call), UNRECORDED))
+
+    def note_started(self, open_call: OpenCall, spec: CallSpec, permit: Permit) -> None:
+        """Note that an effect or step no longer waits for a limit or a pause, and has used the job's place in line."""
+        self.replay.unblock(open_call)
+        if spec.limits or permit.was_delayed:
+            self.limited_since = 0
 
     def note_cancelled(self, open_call: OpenCall) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""

@@ -91,7 +91,7 @@ class History:
                 continue
             replay.unreached[name] = call
             if position := self._outcome_position(row):
-                replay.outcomes[name] = position
+                replay.outcomes[name] = (position,)
             is_checked = checks_path and first_position(row) > self._job.path_accepted_at
             if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
                 patch = name

@@ -14,14 +14,14 @@ from journal._codec.keys import encode_key
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
-from journal._core.jobs.limits.permits import Permit
+from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import AppContext, CallSpec
 from journal._core.jobs.running.branches import call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.requests import Read, Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
-from journal._store import Row, Write, read_restored
+from journal._store import Conflict, Receipt, Row, Write, read_restored
 from journal._support.marks import is_after_action, is_misuse, is_nested
 from journal._support.redaction import error_text
 from recovery.retry import Retry
@@ -40,6 +40,10 @@ _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
 
 class RunTimeoutError(TimeoutError):
     """Ends an attempt that was cancelled because its `run_timeout` had passed. It proves nothing about the effect."""
+
+
+class AttemptRefused(Suspended):
+    """Raised instead of starting an attempt that neither the effect's `retry` nor an operator allows."""
 
 
 class _TooEarly(Suspended):
@@ -90,9 +94,18 @@ class AppCall(ABC):
         is_declared = isinstance(error, self.spec.not_performed) and not is_after_action(error)
         return "not-performed" if is_declared or is_not_performed(error) else None
 
+    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit an intent. If it may not start, keep the lookup's finding that the last attempt was not performed."""
+        try:
+            return (yield from self.start_attempt(write))
+        except (Delayed, AttemptRefused):
+            if finding := write.records[:-1]:
+                yield replace(write, records=finding)
+            raise
+
     @abstractmethod
-    def commit_intent(self, write: Write) -> Steps[Any]:
-        """Commit an intent."""
+    def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit an intent, or raise `Delayed` or `AttemptRefused`."""
 
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome of a successful run."""
@@ -131,11 +144,6 @@ class AppCall(ABC):
         # Until the confirmation, the effect protocol itself acts on a negative answer only if the effect is open.
         if mark.confirmed_at or is_open((yield self.call.read_state())):
             raise _TooEarly(quiet_at)
-
-    def keep_finding(self, write: Write) -> Steps[None]:
-        """For an intent that is not committed, keep the lookup's finding that the last attempt was not performed."""
-        if write.records[:-1]:
-            yield replace(write, records=write.records[:-1])
 
     def find_restore(self, root: int = 0) -> Steps[RestoredRow | None]:
         """Return the restore that may have lost an attempt of a job with this `root`, if the effect has a lookup."""

@@ -33,7 +33,6 @@ class StepInJob:
         )
         self._budget = Budget(execution, self._record, spec.retry)
         self._permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
-        self._is_recorded = False
 
     def run(self) -> Steps[Any]:
         """Return the step's result."""
@@ -67,7 +66,7 @@ class StepInJob:
         while True:
             if result := (yield from self._attempt(is_new)):
                 known = execution.history.record_of(self._record)
-                is_recorded = self._is_recorded or (known is not None and not known.runs)
+                is_recorded = known is not None and not known.runs
                 if is_recorded or (yield from execution.recorder.link(self._record, result, runs=0)):
                     return result
             is_new = False
@@ -123,15 +122,11 @@ class StepInJob:
         execution.check()
         yield from execution.confirm_claim()
         yield from self._permit.take()
-        execution.replay.unblock(self._turn)
-        if self._policy.limits or self._permit.was_delayed:
-            execution.limited_since = 0
+        execution.note_started(self._turn, self._policy, self._permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""
-        result = yield from self._execution.recorder.record(self._record, write, runs=0, error=None)
-        self._is_recorded = isinstance(result, Receipt)
-        return result
+        return self._execution.recorder.record(self._record, write, runs=0, error=None)
 
     def may_cancel(self) -> bool:
         """Return whether the cancellation of the call stops its coroutine. It does not if the job is being suspended."""
