@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -52,7 +52,7 @@ class Submitter(msgspec.Struct, frozen=True):
         return append.encode_operations(self.schema, self.handler.stream, items)[1]
 
     def _append(
-        self, drafts: _Drafts, delay: Any, parent: Execution | None = None, calls: dict[str, CallRecord] | None = None
+        self, drafts: _Drafts, delay: Any, parent: Execution | None = None, calls: Mapping[str, CallRecord] = {}
     ) -> Steps[dict[str, int]]:
         """Append operations, and return their epochs by ID.
 
@@ -60,12 +60,40 @@ class Submitter(msgspec.Struct, frozen=True):
         """
         not_before = self._end_of(delay)
         labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
-        commit = _Commit(self.handler, not_before, self.root, labels, parent, calls or {})
-        stream = self.handler.stream
-        results = yield from append.append(
-            self.ctx, self.hooks, stream, append.Encoded(drafts, commit.commit), "", None, self.schema
-        )
+        retired_key = keys.RETIRED + self.handler.name.encode()
+
+        def commit(request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
+            options = Write({retired_key: 0}, list(self._options(operations, not_before, labels, parent)))
+            own = Write()
+            if parent is not None:
+                updates = [Update(calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
+                own = parent.recorder.build(updates)
+            result: Receipt | Conflict = yield append.extended(request, combine([options, own]))
+            if isinstance(result, Conflict) and result.rows[retired_key]:
+                raise _retired(self.handler)
+            if parent is not None:
+                parent.recorder.note_result(own, result)
+            return result
+
+        encoded = append.Encoded(drafts, commit)
+        results = yield from append.append(self.ctx, self.hooks, self.handler.stream, encoded, "", None, self.schema)
         return {result.op_id: result.epoch for result in results}
+
+    def _options(
+        self, operations: list[OperationRecord], not_before: int, labels: dict[str, Labels], parent: Execution | None
+    ) -> Iterator[SubmissionRecord | LabelRecord]:
+        """Yield the records for the delay, root, parent and labels of the jobs that have any."""
+        for number, operation in enumerate(operations):
+            identity = (operation.stream, operation.epoch, operation.op_id)
+            submission = SubmissionRecord(
+                *identity, at=operation.at, number=number, not_before=not_before, root=self.root
+            )
+            if parent is not None:
+                yield msgspec.structs.replace(submission, parent=parent.key, parent_id=parent.job.op_id)
+            elif not_before or self.root:
+                yield submission
+            if own_labels := labels[operation.op_id]:
+                yield LabelRecord(self.handler.name, *identity, at=operation.at, number=number, labels=own_labels)
 
     def outbox_entries(self, items: Sequence[Item], delay: Any) -> Steps[list[OutboxRow]]:
         """Return the entries with which `Handler.submit_all` enqueues operations."""
@@ -203,42 +231,3 @@ def _read_operations(reader: Reader, stream: str, op_ids: list[str]) -> dict[str
 
 def _retired(handler: HandlerSpec) -> ValueError:
     return ValueError(f"handler {handler.name!r} is retired, so nothing would run the job; submit to another handler")
-
-
-class _Commit(msgspec.Struct, frozen=True):
-    """Adds the records of a submission to the commit of its operations."""
-
-    handler: HandlerSpec
-    not_before: int
-    root: int
-    labels: dict[str, Labels]
-    parent: Execution | None
-    calls: dict[str, CallRecord]
-
-    def commit(self, request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
-        retired_key = keys.RETIRED + self.handler.name.encode()
-        records = [record for number, operation in enumerate(operations) for record in self._records(operation, number)]
-        own = Write()
-        if self.parent is not None:
-            updates = [Update(self.calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
-            own = self.parent.recorder.build(updates)
-        result: Receipt | Conflict = yield append.extended(request, combine([Write({retired_key: 0}, records), own]))
-        if isinstance(result, Conflict) and result.rows[retired_key]:
-            raise _retired(self.handler)
-        if self.parent is not None:
-            self.parent.recorder.note_result(own, result)
-        return result
-
-    def _records(self, operation: OperationRecord, number: int) -> list[SubmissionRecord | LabelRecord]:
-        identity = (operation.stream, operation.epoch, operation.op_id)
-        records: list[SubmissionRecord | LabelRecord] = []
-        submission = SubmissionRecord(
-            *identity, at=operation.at, number=number, not_before=self.not_before, root=self.root
-        )
-        if self.parent is not None:
-            records.append(msgspec.structs.replace(submission, parent=self.parent.key, parent_id=self.parent.job.op_id))
-        elif self.not_before or self.root:
-            records.append(submission)
-        if labels := self.labels[operation.op_id]:
-            records.append(LabelRecord(self.handler.name, *identity, at=operation.at, number=number, labels=labels))
-        return records
