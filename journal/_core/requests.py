@@ -239,3 +239,8 @@ def unconfirmed(steps: Steps[T]) -> Steps[T]:
                 request = steps.send(answer)
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]  # the generator's T
+
+
+def commit(write: Write | Decision) -> Steps[None]:
+    """Commit one write, for a caller that is not a generator and does not need the result."""
+    yield write

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
@@ -226,14 +227,6 @@ class StepDefinition:
         if seconds is None:
             return run
 
-        def run_plain() -> Any:
-            with execution.overdue_after(seconds):
-                return run()
-
-        async def run_to_the_end() -> Any:
-            with execution.overdue_after(seconds):
-                return await run()
-
         async def run_until_cancelled() -> Any:
             timeout = asyncio.timeout(seconds)
             try:
@@ -247,19 +240,21 @@ class StepDefinition:
                     ) from error
                 raise
 
-        if not self.function.is_async:
-            return run_plain
-        return run_until_cancelled if may_cancel else run_to_the_end
+        if self.function.is_async and may_cancel:
+            return run_until_cancelled
+        return self._within(partial(execution.overdue_after, seconds), run)
 
     def _body(self, key: Key, run: Callable[[], Any]) -> Callable[[], Any]:
         """Wrap `run`, so that the calls that it makes are linked to this one."""
+        return self._within(partial(context.inside, self.spec.kind, key), run)
 
+    def _within(self, manager: Callable[[], AbstractContextManager[Any]], run: Callable[[], Any]) -> Callable[[], Any]:
         def run_plain() -> Any:
-            with context.inside(self.spec.kind, key):
+            with manager():
                 return run()
 
         async def run_async() -> Any:
-            with context.inside(self.spec.kind, key):
+            with manager():
                 return await run()
 
         return run_async if self.function.is_async else run_plain

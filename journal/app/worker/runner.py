@@ -15,7 +15,7 @@ from journal._core.jobs.queue.claims import Claim
 from journal._core.jobs.running import path, retries
 from journal._core.jobs.running.branches import QUIET_SECONDS, TIMER_SECONDS
 from journal._core.jobs.running.execution import Execution
-from journal._core.requests import Steps, Suspended
+from journal._core.requests import Steps, Suspended, commit
 from journal._core.validation import describe_mistake
 from journal._format.job_index import Topic
 from journal._runtime.threads import call_on_loop
@@ -315,7 +315,7 @@ class Runner:
         self._watch_unwinding()
         if self._is_inline and not self.is_async and self._scope.is_looping and not execution.running:
             # The dispatcher cannot park the job, because its thread is in the handler's loop.
-            self._session.run(_commit_ending(execution))
+            self._session.run(commit(end_execution(execution.claim, execution.ending(), execution.ctx.now())))
 
     def _watch_unwinding(self) -> None:
         scope = self._scope
@@ -353,10 +353,6 @@ class Runner:
         if self.execution.running:
             self._suspended_at = self._session.ctx.monotonic()
         return self._session.ctx.monotonic() > self._suspended_at + _STUCK_SECONDS
-
-
-def _commit_ending(execution: Execution) -> Steps[None]:
-    yield end_execution(execution.claim, execution.ending(), execution.ctx.now())
 
 
 def _was_stopped(task: Task) -> bool:

@@ -20,7 +20,7 @@ from journal._core.jobs.queue.schedules import Ticker
 from journal._core.jobs.services import deployments, lookups, rescue, timers, topics
 from journal._core.log import outbox
 from journal._core.removal.retention import Retention
-from journal._core.requests import Steps, unconfirmed
+from journal._core.requests import Steps, commit, unconfirmed
 from journal._format import job_index as keys
 from journal._format.records import WorkerRow
 from journal._store import Row, Write
@@ -280,7 +280,7 @@ class Services:
         if rows:
             # Other processes learn from this row that the journal is full.
             space_class = store.SpaceClass.CLEANUP if own.is_full else store.SpaceClass.NEW_WORK
-            self._session.run(_commit(Write(rows=rows, space_class=space_class)))
+            self._session.run(commit(Write(rows=rows, space_class=space_class)))
         return False
 
     def _own_row(self) -> WorkerRow:
@@ -305,7 +305,7 @@ class Services:
     def unlist(self) -> None:
         """Remove a background worker from the list."""
         if self._is_background:
-            self._session.run(_commit(Write(rows=[(self._row_key, None)])))
+            self._session.run(commit(Write(rows=[(self._row_key, None)])))
 
     def unassign(self) -> bool:
         """Take over the jobs that were left to a worker which has stopped since."""
@@ -321,7 +321,3 @@ class Services:
             return self._session.run(retention.advance())
         self._session.run(retention.run_pass())
         return False
-
-
-def _commit(write: Write) -> Steps[None]:
-    yield write

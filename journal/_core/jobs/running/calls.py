@@ -146,11 +146,9 @@ class EffectInJob(AppCall):
         state = yield from self._account_for_lost_history(state)
 
         while True:
-            if outcome := (yield from self._attempt(state)):
-                known = execution.history.record_of(self._record)
-                is_recorded = known is not None and not known.is_skipped
-                if is_recorded or (yield from execution.recorder.link(self._record, outcome, is_skipped=False)):
-                    return outcome
+            outcome = yield from self._attempt(state)
+            if outcome and (yield from execution.recorder.link(self._record, outcome, is_skipped=False)):
+                return outcome
             state = yield self.call.read_state()
 
     def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:

@@ -181,7 +181,13 @@ class JobRecorder(Recorder):
             raise
 
     def link(self, call: CallRecord, outcome: Row[Any], **fields: Any) -> Steps[bool]:
-        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile."""
+        """Record a call whose outcome another caller has produced. Return false if that was deleted meanwhile.
+
+        `fields` mark a call that has its outcome. If the record has these values already, nothing is written.
+        """
+        known = self._history.record_of(call)
+        if known and all(getattr(known, name) == value for name, value in fields.items()):
+            return True
         guards = {index_keys(outcome.record)[0]: outcome.position}
         return isinstance((yield from self.record(call, Write(guards), **fields)), Receipt)
 

@@ -64,11 +64,9 @@ class StepInJob:
         execution.replay.give_way(self._turn)
         self._permit.counts()
         while True:
-            if result := (yield from self._attempt(is_new)):
-                known = execution.history.record_of(self._record)
-                is_recorded = known is not None and not known.runs
-                if is_recorded or (yield from execution.recorder.link(self._record, result, runs=0)):
-                    return result
+            result = yield from self._attempt(is_new)
+            if result and (yield from execution.recorder.link(self._record, result, runs=0)):
+                return result
             is_new = False
 
     def _attempt(self, is_new: bool) -> Steps[Row[StepRecord] | None]:
