@@ -39,7 +39,6 @@ class Context(msgspec.Struct, kw_only=True):
         unrecorded: By encoded key, the `RELEASED` events whose commit failed. This handle acts as if they were stored.
         unsent: `(intent, event that ends it)` pairs to commit once the server is available, keyed by `id(pair)`.
         postponed: Other decisions whose commit failed and has to be repeated, keyed by `id(decision)`.
-        repairs: Decisions to commit whenever a remote store turns out to have lost commits.
         deliver: Returns the write that delivers an outbox entry's value to a job, at a time.
         polling: Lets calls of `wait` share one poll of a remote store. The entry "poller" identifies the call that
             polls, and "head" is the last position that it read.
@@ -57,7 +56,6 @@ class Context(msgspec.Struct, kw_only=True):
     unrecorded: dict[bytes, EffectEntry] = {}
     unsent: dict[int, tuple[EffectEntry, EffectEntry]] = {}
     postponed: dict[int, Decision] = {}
-    repairs: list[Decision] = []
     deliver: Callable[[Reader, OutboxRow, int], Write]
     polling: dict[str, Any] = {}
 

@@ -141,6 +141,7 @@ class Handle:
         self.callbacks = BoundedPool(self.pool, CALLBACK_THREADS_MAX)
         self._unavailable_at = -math.inf
         self.log = EventLog(options.logger, self.store.journal_id)
+        self.repairs: list[_store.Decision] = []  # to commit whenever a remote store turns out to have lost commits
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
         if self.store.is_restored and not readonly and (mark := _store.read_restored(self.store)):
@@ -164,9 +165,9 @@ class Handle:
     def _release_ended_intents(self) -> None:
         """Release this handle's intents that appear to be running only because a failover lost their outcomes.
 
-        Otherwise other hosts would wait for these effects until this handle closes. Also commit `ctx.repairs`.
+        Otherwise other hosts would wait for these effects until this handle closes. Also commit `repairs`.
         """
-        self.ctx.postponed.update({id(decision): decision for decision in self.ctx.repairs})
+        self.ctx.postponed.update({id(decision): decision for decision in self.repairs})
         try:
             for row in _store.scan_all(self.store, _store.OPEN):
                 is_own = (

@@ -85,7 +85,7 @@ class Session:
             on_error=self._report_error,
             on_change=self.note_change,
         )
-        self.ctx.repairs.append(Decision(partial(permits.free_slots_of_ended_calls, self.app)))
+        self.handle.repairs.append(Decision(partial(permits.free_slots_of_ended_calls, self.app)))
         self.runtime = AsyncRuntime(self.handle)
         self.registry = registry
         self.version = -1
