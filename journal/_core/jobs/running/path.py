@@ -29,9 +29,8 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
         is_bypassed_patch = open_call.is_main and row.record.is_main
         if row.record.kind == "effect" or is_bypassed_patch:
             write = supersede(row, execution.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
-            yield from execution.recorder.record_all(
-                [], write
-            )  # This conflicts if a branch has reached the call after all.
+            # This conflicts if a branch has reached the call after all.
+            yield from execution.recorder.record_all([], write)
             execution.replay.skippable.pop(name, None)
 
 

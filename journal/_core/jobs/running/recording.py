@@ -66,7 +66,7 @@ class Recorder:
         write = write or Write()
         while True:
             own = self.build(updates)
-            result = yield _with_extra(combine([write, own]), extra)
+            result: Receipt | Conflict = yield _with_extra(combine([write, own]), extra)
             self.note_result(own, result)
             if isinstance(result, Receipt):
                 return Receipt(write, result.position)
@@ -90,8 +90,8 @@ class Recorder:
             return
         calls = {index_keys(record)[0]: cast("CallRecord", record) for record in own.records}
         for key in result.failed(own.guards):
-            if row := result.rows[key]:  # Another branch or a worker has written the same call.
-                self.remember(row)
+            if current := result.rows[key]:  # Another branch or a worker has written the same call.
+                self.remember(current)
             else:  # Retention may have deleted an earlier direct call.
                 self.calls.pop(call_id(calls[key]), None)
 

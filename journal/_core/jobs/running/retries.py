@@ -240,7 +240,8 @@ def retry_call(
         return back_off(execution, retry, runs + abandoned, error, **fields)
     problem = RuntimeError(
         f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
-        f"make random values and times in a step of their own; the last attempt raised {error_text(error, execution.ctx.redact)}"
+        "make random values and times in a step of their own; "
+        f"the last attempt raised {error_text(error, execution.ctx.redact)}"
     )
     return execution.park("retries-exhausted", problem, **fields)
 
