@@ -246,7 +246,7 @@ class Process:
             store: Any = j._store  # noqa: SLF001 - the API cannot choose the size of a batch
             for first in range(0, 32 * commits, 64):
                 jobs = [
-                    JobRecord("work", "s", 1, str(n), n, 1, 1, status="running", owner=1)
+                    JobRecord("work", "s", 1, str(n), n, 1, 1, status="running", place="claimed", owner=1)
                     for n in range(first, first + 64)
                 ]
                 claims: Any = [Pending(Write({index_keys(job)[0]: 0}, [job])) for job in jobs]

@@ -228,17 +228,12 @@ def lane_kind(job: JobRecord) -> LaneKind:
     return LaneKind.NEW if job.is_new else LaneKind.RESUMED
 
 
-def is_ready(job: JobRecord) -> bool:
-    """Return whether a worker may claim a recorded job."""
-    return bool(job.ready_after)
-
-
 def topics_of(job: JobRecord) -> list[bytes]:
     """Return the topics of a job: those that it lists, and those that follow from its other fields."""
     topics = list(job.topics)
     if job.cancels_children:
         topics.append(Topic.DESCENDANTS + key_of(job))
-    if job.status in FINISHED or is_ready(job):
+    if job.status in FINISHED or job.place == "ready":
         return topics
     if job.effect:
         topics.append(Topic.RESOLUTION + job.effect)
@@ -302,17 +297,17 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
     if is_finished:
         yield FINISH_TIMES + pack_u64(TIME_MAX - job.at) + key
 
-    if is_ready(job):
+    if job.place == "ready":
         due = pack_u64(job.ready_at or job.at) + pack_u64(job.ready_after)
         yield lane_prefix(job) + pack_u64(PRIORITY_MAX - job.priority) + due + operation
-    elif job.gather and not job.topics:  # One of its sources is ready, so a worker has to check the others.
+    elif job.place == "checking":
         yield TIMERS + pack_u64(0) + JOBS + key
     elif job.due_at is not None:
         yield TIMERS + pack_u64(job.due_at) + JOBS + key
 
-    if job.order and (job.owner or job.holds_order or not is_finished):
+    if job.order and job.place != "done":
         yield ORDER_GROUPS + handler + job.order + operation
-        if not job.is_behind:
+        if job.place != "behind":
             yield GROUP_HEADS + handler + job.order
 
     if job.reason is not None or job.topics or job.cancels_children:

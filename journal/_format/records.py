@@ -234,6 +234,19 @@ UNFINISHED: Final[tuple[JobStatus, ...]] = ("pending", "running", "waiting", "pa
 FINISHED: Final[tuple[JobStatus, ...]] = ("completed", "cancelled")
 STATUSES: Final = UNFINISHED + FINISHED
 
+Place = Literal["backlog", "behind", "ready", "claimed", "suspended", "checking", "holding", "done"]
+"""A job's place in the queue, which says what the job is waiting for:
+
+    backlog    a worker that computes its `order`
+    behind     the end of an earlier job with the same `order`. It may be delayed or parked as well.
+    ready      a worker that claims it
+    claimed    the end of its execution, even if the job has been cancelled
+    suspended  `due_at`, one of its topics, or an operator
+    checking   a worker that checks the other sources of its `wait_all`, since one has become ready
+    holding    `due_at`. It has finished, but holds back later jobs while the effects in `topics` may yet happen.
+    done       nothing
+"""
+
 WaitReason = Literal[
     "sleep", "event", "job", "delay", "limit", "paused", "retry", "grace", "in-flight", "restored", "storage-error"
 ]
@@ -261,7 +274,7 @@ class Divergence(Stored, frozen=True):
 
 
 class JobRecord(Stored, frozen=True, tag=7):
-    """One change of a job, which holds the job's complete state.
+    """One change of a job, which holds the job's complete state. Only `jobs.model.states` writes one.
 
     Attributes:
         operation: The position of the job's operation.
@@ -270,7 +283,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         failures: The attempts counted against the handler's `retry`.
         deaths: The consecutive executions whose process died.
         owner: The handle that is executing the job, or 0. A cancelled job keeps it until the execution ends.
-        due_at: The deadline of a wait; 0 if a pending job is ready; `None` if something else has to wake the job.
+        due_at: When a wait, a delay or a hold ends, or `None`.
         reason: A `WaitReason`, a `ParkReason`, or the text that was passed to `cancel`.
         result: The handler's return value, as JSON.
         effect: The encoded key of the effect because of which the job is waiting or parked.
@@ -285,9 +298,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         ready_after: A position that orders ready jobs with the same `ready_at`; 0 if the job is not ready.
         assignee: The ID of the only worker that may claim a ready job, or 0.
         is_new: Whether the job has never been claimed.
-        is_behind: Whether an earlier job with the same `order` has not ended.
         is_unprepared: Whether the handler's `labels` or `priority` function has not succeeded for the job yet.
-        holds_order: Whether a finished job still holds back later jobs, because one of its effects may yet happen.
         debounced_at: The submission time of the first job that this one replaced, or 0.
         topics: The things whose change wakes the job. See `Topic`.
         gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
@@ -315,6 +326,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     at: int
     previous: int = 0
     status: JobStatus = "pending"
+    place: Place = "backlog"
     order: bytes | None = None
     generation: int = 0
     failures: int = 0
@@ -338,9 +350,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     assignee: int = 0
     priority: int = 0
     is_new: bool = False
-    is_behind: bool = False
     is_unprepared: bool = False
-    holds_order: bool = False
     debounced_at: int = 0
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None

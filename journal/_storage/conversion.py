@@ -55,6 +55,24 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
     """Change the fields of a record from format 4 to the current one. An old record may lack its last fields."""
     if kind is records.CallRecord:
         fields["is_main"] = bool(fields.get("is_main"))
+    if kind is records.JobRecord:
+        fields["place"] = _take_place(fields)
+        if fields["status"] == "pending":  # 0 meant that it was ready.
+            fields["due_at"] = None
+
+
+def _take_place(job: dict[str, Any]) -> records.Place:
+    """Return the place of a job, and remove the flags that it replaces. A `due_at` of 1 stays, as a time that has passed."""
+    applies: dict[records.Place, object] = {
+        "claimed": job["owner"],
+        "holding": job.pop("holds_order", False),
+        "done": job["status"] in records.FINISHED,
+        "behind": job.pop("is_behind", False),
+        "ready": job.get("ready_after"),
+        "checking": job.get("gather") and not job["topics"],
+        "backlog": job["status"] == "pending" and job["order"] is None,
+    }
+    return next((place for place, is_there in applies.items() if is_there), "suspended")
 
 
 def read_record(position: int, body: bytes) -> records.LogRecord:

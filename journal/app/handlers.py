@@ -579,7 +579,7 @@ def job_name(opener: SessionOpener, job: Any, role: str) -> JobName:
 def _advice(job: JobRecord) -> str:
     if job.status != "pending":
         return ""
-    if job.is_behind:
+    if job.place == "behind":
         return "; an earlier job with the same ordered_by value has not finished"
     return "; check that a worker is running and that no limit or pause holds the job, or call recover()"
 

@@ -17,7 +17,7 @@ from journal._codec.keys import decode_key, encode_key
 from journal._codec.payloads import decode_json
 from journal._core import history
 from journal._core.jobs.model import reading as job_reading
-from journal._core.jobs.model.states import combine, supersede
+from journal._core.jobs.model.states import combine, erase, supersede
 from journal._core.log import outbox
 from journal._core.log.cursors import read_cursors
 from journal._core.log.reading import envelopes
@@ -178,8 +178,7 @@ class _Plan:
             if isinstance(record, LabelRecord):
                 writes.append(Write(rows=[(key, None) for key in index_keys(row.record)[1:]]))
             elif row.key.startswith(JOBS) and not is_erased(row.record):
-                blanks = {"result": ERASED, "reason": "erased", "error": None, "traceback": None, "labels": ()}
-                writes.append(supersede(row, at, **blanks, **self._signature))
+                writes.append(erase(row, at, **self._signature))
             elif row.key and getattr(record, "kind", None) == "effect" and record.due_at is not None:
                 # A worker may hold the old version, and would copy its arguments.
                 writes.append(supersede(replace(row, record=record), at, due_at=None))

@@ -17,7 +17,7 @@ import msgspec
 from journal import _store as store
 from journal._codec.keys import decode_key
 from journal._core.effects import ledger
-from journal._core.jobs.model import reading
+from journal._core.jobs.model import reading, states
 from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal import needed
@@ -99,7 +99,7 @@ class Expiry:
                 resume_at = resume_at or row.key
             else:
                 deletion.delete(row)
-                expired.append(_marker(job, finished_at))
+                expired.append(states.expiry_marker(job, finished_at))
         self._delete_calls(deleted_calls)
         self._delete_operations(expired, {job.operation for job in expired}, self._read_streams(expired))
         return resume_at
@@ -320,21 +320,6 @@ class Expiry:
     def _delete_if_present(self, key: bytes) -> None:
         if row := self._deletion.row(key):
             self._deletion.delete(row)
-
-
-def _marker(job: JobRecord, finished_at: int) -> JobRecord:
-    return JobRecord(
-        handler=job.handler,
-        stream=job.stream,
-        epoch=job.epoch,
-        op_id=job.op_id,
-        operation=job.operation,
-        submitted_at=0,
-        at=finished_at,
-        status=job.status,
-        result=records.ERASED,
-        is_expired=True,
-    )
 
 
 def _has_callee(call: CallRecord) -> bool:

@@ -84,7 +84,7 @@ def calling_jobs(reader: Reader, kind: str, encoded_key: bytes, seen: set[bytes]
 
 def is_active(job: JobRecord) -> bool:
     """Return whether a job is unfinished, or a worker still has something to do for it."""
-    return job.status in records.UNFINISHED or bool(job.owner) or job.holds_order or job.cancels_children
+    return job.place != "done" or job.cancels_children
 
 
 def user_prefixes(job: JobRecord) -> tuple[bytes, bytes]:

@@ -216,7 +216,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
 
 
 def _awaited_jobs(reader: Reader, job: JobRecord, topics: Iterable[bytes]) -> list[Row[JobRecord]]:
-    if job.is_behind:
+    if job.place == "behind":
         return list(filter(None, reader.get([keys.GROUP_HEADS + keys.name_key(job.handler) + (job.order or b"")])))
     recorded = job_reading.get_all(reader, [JOBS + topic[1:] for topic in topics if topic.startswith(Topic.JOB)])
     rows = (row or _find_unrecorded(reader, key[1:]) for key, row in recorded.items())

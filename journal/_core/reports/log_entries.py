@@ -12,7 +12,7 @@ from journal._codec.payloads import decode_json
 from journal._core.effects.ledger import event_of
 from journal._core.validation import check_int, check_limit
 from journal._format import records
-from journal._format.job_index import is_ready, key_of, split_count_key, split_job_key
+from journal._format.job_index import key_of, split_count_key, split_job_key
 from journal._store import (
     PAGE_RECORDS,
     Reader,
@@ -158,7 +158,7 @@ def _job_fields(job: records.JobRecord) -> dict[str, Any]:
     fields |= {name: getattr(job, name) for name in ("stream", "op_id", "status", "reason", "error", "wait")}
     fields["due_at"] = job.due_at if job.status == "waiting" else None
     fields["key"] = job.effect and decode_key(job.effect)
-    if job.status == "waiting" and is_ready(job):
+    if job.status == "waiting" and job.place == "ready":
         fields["is_due"] = True
     return fields
 

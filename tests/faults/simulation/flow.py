@@ -237,7 +237,7 @@ class Flow:
                 sim.check(self.priorities[other.op_id] <= self.priorities[order], "priority was ignored", order)
 
     def _was_ready_before_call(self, job: JobRecord) -> bool:
-        is_ready = job.status == "pending" and job.due_at == 0 and not job.assignee and not job.deaths
+        is_ready = job.status == "pending" and job.place == "ready" and not job.assignee and not job.deaths
         return is_ready and job is self.sim.job(job.op_id, current_call.get().first_head)
 
     def check_end(self) -> None:

@@ -200,7 +200,7 @@ class JobSimulation(Simulation):
         self.flow.check_job(job, last)
         if job.status == "running":
             # The clock may have gone back since a worker found the job due.
-            is_due = last is None or (last.due_at is not None and last.due_at <= max(last.at, job.at))
+            is_due = last is None or (last.place == "ready" and (last.due_at or 0) <= max(last.at, job.at))
             self.check(is_due, "job was not due", order)
             submitted = [other for other in self.submitted() if other in self.plans]
             for other in submitted[: submitted.index(order)] if self.is_ordered else ():
@@ -357,9 +357,9 @@ class JobSimulation(Simulation):
 
 
 def _is_at_rest(job: JobRecord, blocks: set[str]) -> bool:
-    if job.owner or job.cancels_children or job.due_at is not None:
+    if job.owner or job.cancels_children or job.due_at is not None or job.place == "ready":
         return False
-    return job.status in (*FINISHED, "parked") or job.is_behind or job.reason in blocks
+    return job.status in (*FINISHED, "parked") or job.place == "behind" or job.reason in blocks
 
 
 def _process() -> Any:

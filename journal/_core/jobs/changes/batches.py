@@ -75,4 +75,4 @@ def change_all(
 
 def _rank(job: JobRecord) -> tuple[bool, int]:
     """Put the first job of a group last. It could release a job that stays, whose end then releases the next."""
-    return bool(job.order) and not job.is_behind, job.operation
+    return bool(job.order) and job.place != "behind", job.operation

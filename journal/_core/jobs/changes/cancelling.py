@@ -17,7 +17,7 @@ from journal._core.jobs.changes.batches import change_all
 from journal._core.jobs.changes.endings import finish
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
-from journal._core.jobs.model.states import appended, change, combine, supersede
+from journal._core.jobs.model.states import appended, change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, WAITERS, Topic, key_of
@@ -32,7 +32,7 @@ def cancel_with_children(ctx: Context, find: reading.Find, reason: str, actor: s
     def decide(reader: Reader, _: object) -> Write:
         row = find(reader)
         if row.record.status not in UNFINISHED:
-            return supersede(row, at, cancels_children=True, note=reason)
+            return change(row, "mark", at, cancels_children=True, note=reason)
         write = cancel_write(reader, row, at, reason=reason, actor=actor, cancels_children=True)
         write.answer = True
         return write
@@ -106,7 +106,7 @@ def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
     (row,) = reader.get([JOBS + key])
     if row is None or not row.record.cancels_children:
         return Write()
-    write = supersede(row, at, cancels_children=False)
+    write = change(row, "unmark", at, cancels_children=False)
     write.space_class = SpaceClass.CLEANUP
     return write
 

@@ -51,7 +51,11 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     has_used_reservations: bool = False
 
 
-_STORED_FIELDS: Final = Ending.__struct_fields__[1 : Ending.__struct_fields__.index("failures")]
+_STORED_FIELDS: Final = (
+    *("reason", "error", "traceback", "result", "due_at", "effect", "wait", "topics", "gather", "awaited_limits"),
+    *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence"),
+)
+"""The fields of an `Ending` that are copied to the job's record."""
 
 
 def release(job: JobRecord) -> Ending:
@@ -174,12 +178,12 @@ def finish(
             if is_open(state) and (event == "complete" or state.record.phase is not records.FAILED):
                 writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
     pending = {topic: time for topic, time in quiet_times.items() if time > at}
-    if job.order and not job.is_behind:
+    if job.order and job.place != "behind":
         if pending:
-            fields.update(holds_order=True, topics=tuple(pending), due_at=max(pending.values()))
+            fields.update(topics=tuple(pending), due_at=max(pending.values()))
         else:
             writes += release_next(reader, row, at)
-    return [change(row, event, at, is_behind=False, **fields), *writes]
+    return [change(row, event, at, **fields), *writes]
 
 
 def _unsettled_effects(reader: Reader, job: JobRecord) -> list[tuple[Row[CallRecord], Row[EffectEntry]]]:
@@ -202,5 +206,5 @@ def release_next(reader: Reader, row: Row[JobRecord], at: int) -> list[Write]:
     for following in reading.first_rows(reader, group, 1, group + store.pack_u64(job.operation + 1)):
         if following.record.status == "pending":
             return [change(following, "wake", at, is_behind=False, ready_after=row.position)]
-        return [supersede(following, at, is_behind=False)]
+        return [change(following, "advance", at)]
     return []

@@ -84,7 +84,7 @@ def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord) -> Write
 
 def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:
     """Return whether a job waits for other values or jobs. Only a replay shows if a deployment has changed that."""
-    if job.status != "waiting" or job.reason not in ("event", "job") or keys.is_ready(job):
+    if job.status != "waiting" or job.reason not in ("event", "job") or job.place == "ready":
         return False
     return not job.gather or event_topic(name) not in read_sources(reader, job)
 

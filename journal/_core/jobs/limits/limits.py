@@ -23,7 +23,7 @@ from journal._core.jobs.model.declarations import (
     LimitUse,
 )
 from journal._core.jobs.model.reading import first_rows, get_all
-from journal._core.jobs.model.states import change, combine, supersede
+from journal._core.jobs.model.states import change, combine
 from journal._core.requests import Context
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
@@ -283,7 +283,7 @@ class LimitStates:
             return change(row, "wake", self._now, awaited_limits=awaited_limits)
         self.add_waiter(blocker, awaited_limits, job)
         topics = [topic for topic in row.record.topics if topic != Topic.LIMIT + count.key]
-        return supersede(row, self._now, topics=(*topics, Topic.LIMIT + blocker.key))
+        return change(row, "watch", self._now, topics=(*topics, Topic.LIMIT + blocker.key))
 
     def writes(self) -> list[Write]:
         """Return the writes for the counts that have changed, and for the jobs that were woken or moved."""

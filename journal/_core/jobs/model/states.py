@@ -1,13 +1,17 @@
-"""The job state machine, and the writes that apply it."""
+"""The job state machine, and the writes that apply it.
+
+A job has a *status*, which users see, and a `Place` in the queue. Every change is an event in `TRANSITIONS` or `MOVES`,
+and `change` writes its record.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, get_args
 
 from msgspec.structs import replace
 
-from journal._format.records import UNFINISHED, JobRecord, JobStatus
+from journal._format.records import ERASED, FINISHED, UNFINISHED, JobRecord, JobStatus, Place
 from journal._store import (
     Basis,
     Conflict,
@@ -20,7 +24,7 @@ from journal._store import (
 
 Transition = Literal["queue", "delay", "claim", "complete", "wait", "park", "release", "wake", "retry", "cancel"]
 
-TRANSITIONS: Final[dict[Transition, dict[JobStatus, JobStatus]]] = {
+TRANSITIONS: Final[dict[str, dict[JobStatus, JobStatus]]] = {
     # A worker has seen the job but cannot run it yet.
     "queue": {"pending": "pending", "waiting": "pending", "parked": "pending"},
     "delay": {"pending": "waiting", "waiting": "waiting", "parked": "waiting"},
@@ -35,7 +39,28 @@ TRANSITIONS: Final[dict[Transition, dict[JobStatus, JobStatus]]] = {
     "retry": {"parked": "pending"},
     "cancel": dict.fromkeys(UNFINISHED, "cancelled"),
 }
-"""For each event, the statuses in which it applies and the status that follows."""
+"""The events that set a job's status: the statuses in which each applies, and the status that follows."""
+
+Move = Literal["fire", "advance", "notify", "watch", "unassign", "settle", "leave", "mark", "unmark", "erase"]
+
+MOVES: Final[dict[str, dict[Place, Place]]] = {
+    # The deadline has passed. The job keeps its status and its reason until it is claimed.
+    "fire": {"suspended": "ready", "checking": "ready"},
+    # A delayed or parked job has become the first of its group.
+    "advance": {"behind": "suspended"},
+    # A source of the job's `wait_all` has become ready.
+    "notify": {"suspended": "checking"},
+    # The job goes on to wait for another source, or in the line of another limit.
+    "watch": {"checking": "suspended", "suspended": "suspended"},
+    # The only worker that could claim the job has stopped.
+    "unassign": {"ready": "ready"},
+    # An effect of a finished job can no longer happen. When none can, the job leaves its group.
+    "settle": {"holding": "holding"},
+    "leave": {"holding": "done"},
+    # The cancellation of a finished job's descendants starts or ends, or the job's content is erased.
+    **{event: {place: place for place in get_args(Place)} for event in ("mark", "unmark", "erase")},
+}
+"""The events that keep a job's status and its fields: the places in which each applies, and the place that follows."""
 
 _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("due_at", "reason", "error", "traceback", "effect", "wait", "gather", "actor", "note", "worker")),
@@ -49,37 +74,85 @@ _NO_POSITION: Final = 1 << 62
 """A guard that no row matches."""
 
 
-def supersede(row: Row[Any], at: int, **fields: Any) -> Write:
-    """Return a write that appends a copy of a record, with `fields` changed.
+def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any) -> Write:
+    """Return the write that applies an event to a job, and sets `fields`. It conflicts like that of `supersede`.
 
-    The write conflicts unless `row` is still the latest record. A row at position 0 has not been stored yet.
+    With an event in `TRANSITIONS`, pass `is_behind` if the job gets behind an earlier one, or stops being so.
     """
-    keys = index_keys(row.record)
-    record = replace(row.record, at=at, previous=row.position, **fields)
-    deleted = [(key, None) for key in keys] if row.position else []
-    return Write(guards={keys[0]: row.position}, records=[record], rows=deleted)
-
-
-def change(row: Row[JobRecord], event: Transition, at: int, **fields: Any) -> Write:
-    """Return the write that applies an event to a job. A job that becomes pending is ready, unless it has to wait."""
     job = row.record
-    status = TRANSITIONS[event][job.status]
-    values = {**_STATUS_FIELDS, "status": status, "is_behind": job.is_behind, **fields}
-    is_held = values["is_behind"] or values["topics"] or values.get("order", job.order) is None
-    if status == "pending" and not is_held:
-        values["due_at"] = 0
-        values["ready_at"] = values["ready_at"] or at
-        values["ready_after"] = values["ready_after"] or row.position or job.operation
-    else:
-        values.update(ready_at=0, ready_after=0)
-    return supersede(row, at, **values)
+    if event in MOVES:
+        return _append(row, replace(job, at=at, previous=row.position, place=MOVES[event][job.place], **fields))
+    is_behind = fields.pop("is_behind", job.place == "behind")
+    job = replace(job, at=at, previous=row.position, status=TRANSITIONS[event][job.status], **_STATUS_FIELDS | fields)
+    place = _place_of(job, is_behind=is_behind)
+    if place != "ready":
+        return _append(row, replace(job, place=place, ready_at=0, ready_after=0))
+    ready_after = job.ready_after or row.position or job.operation
+    return _append(row, replace(job, place=place, ready_at=job.ready_at or at, ready_after=ready_after))
+
+
+def _place_of(job: JobRecord, *, is_behind: bool) -> Place:
+    """Return the place of a job whose status has just been set."""
+    if job.owner:
+        return "claimed"
+    if job.status in FINISHED and job.topics:
+        return "holding"
+    if job.status in FINISHED:
+        return "done"
+    if is_behind:
+        return "behind"
+    if job.gather and not job.topics:
+        return "checking"
+    if job.status != "pending" or job.topics:
+        return "suspended"
+    if job.order is None:
+        return "backlog"
+    return "ready"
 
 
 def notify(row: Row[JobRecord], at: int) -> Write:
     """Return the write for a job whose topic has changed. Inside `wait_all`, a worker checks the other sources first."""
     if row.record.gather:
-        return supersede(row, at, topics=())
+        return change(row, "notify", at, topics=())
     return change(row, "wake", at)
+
+
+def erase(row: Row[JobRecord], at: int, **signature: Any) -> Write:
+    """Return the write that appends a copy of a finished job without its content."""
+    return change(row, "erase", at, result=ERASED, reason="erased", error=None, traceback=None, labels=(), **signature)
+
+
+def expiry_marker(job: JobRecord, finished_at: int) -> JobRecord:
+    """Return the record that retention appends in place of all those of a job."""
+    return JobRecord(
+        handler=job.handler,
+        stream=job.stream,
+        epoch=job.epoch,
+        op_id=job.op_id,
+        operation=job.operation,
+        submitted_at=0,
+        at=finished_at,
+        status=job.status,
+        place="done",
+        result=ERASED,
+        is_expired=True,
+    )
+
+
+def supersede(row: Row[Any], at: int, **fields: Any) -> Write:
+    """Return a write that appends a copy of a record other than a job's, with `fields` changed.
+
+    The write conflicts unless `row` is still the latest record. A row at position 0 has not been stored yet.
+    """
+    if isinstance(row.record, JobRecord):
+        raise TypeError("a job changes only by an event; use change()")
+    return _append(row, replace(row.record, at=at, previous=row.position, **fields))
+
+
+def _append(row: Row[Any], record: Any) -> Write:
+    keys = index_keys(row.record)
+    deleted = [(key, None) for key in keys] if row.position else []
+    return Write(guards={keys[0]: row.position}, records=[record], rows=deleted)
 
 
 def fresh_budgets(job: JobRecord) -> dict[str, Any]:

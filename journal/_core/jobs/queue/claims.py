@@ -264,12 +264,12 @@ class Queue:
         backlog = self._lanes.get(job.handler, {}).get(b"")
         if isinstance(backlog, Backlog):
             backlog.note_recorded(job)
-        if keys.is_ready(job):
+        if job.place == "ready":
             if lane := self._lane_of(job):
                 lane.has_more = True
                 if lane.jobs and job.priority > lane.jobs[-1].record.priority:
                     lane.forget()
-        elif job.gather and not job.topics:
+        elif job.place == "checking":
             self.next_timer_at = 0
         elif job.due_at is not None:
             self.next_timer_at = min(self.next_timer_at, self._firing_time(job.due_at, job.at))

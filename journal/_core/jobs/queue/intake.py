@@ -288,9 +288,7 @@ def _debounce(
 
     watched = reading.get_all(reader, [store.WATCHED + keys.key_of(job.row.record) for job in replaced])
     for job in replaced:
-        cancellation = change(
-            job.row, "cancel", at, reason="superseded", is_behind=False, awaited_limits=(), **job.fields
-        )
+        cancellation = change(job.row, "cancel", at, reason="superseded", awaited_limits=(), **job.fields)
         writes.append(first_write(job, cancellation))
         if watched[store.WATCHED + keys.key_of(job.row.record)]:
             writes += topics.wake_watchers(reader, job.row.record, at)

@@ -11,7 +11,7 @@ from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
 from journal._core.jobs.model.reading import first_rows
-from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
+from journal._core.jobs.model.states import Changed, appended, change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import Topic
@@ -84,4 +84,4 @@ def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, r
 def unassign(ctx: Context, lane: bytes) -> Steps[Changed]:
     """Let any worker claim the jobs of a lane whose worker has stopped."""
     rows = yield Read(partial(first_rows, prefix=lane, limit=PAGE_RECORDS))
-    return appended((yield combine(supersede(row, ctx.now(), assignee=0) for row in rows)))
+    return appended((yield combine(change(row, "unassign", ctx.now(), assignee=0) for row in rows)))

@@ -10,12 +10,12 @@ from journal._core.jobs.changes import endings
 from journal._core.jobs.limits.limits import check_counts
 from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import AppContext
-from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
+from journal._core.jobs.model.states import Changed, appended, change, combine
 from journal._core.jobs.running.history import History
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import TIMERS
-from journal._format.records import FINISHED, JobRecord, LimitRecord
+from journal._format.records import JobRecord, LimitRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64, prefix_end
 
 
@@ -30,15 +30,15 @@ def fire_timers(app: AppContext) -> Steps[Changed]:
         record = row.record
         if isinstance(record, LimitRecord):
             counts.append(record.count)
-        elif record.status in FINISHED:
+        elif record.place == "holding":
             changed += appended((yield Decision(partial(_release_order, row, now))))
-        elif record.gather and (record.due_at is None or record.due_at > now):
+        elif record.place == "checking" and (record.due_at is None or record.due_at > now):
             changed += yield from _check_sources(row, now)
-        elif record.is_behind:
+        elif record.place == "behind":
             writes.append(change(row, "wake", now))
-        else:  # The job keeps its status and its reason until it is claimed.
+        else:
             ready = {"ready_at": record.due_at, "ready_after": row.position}
-            writes.append(supersede(row, now, topics=(), gather=None, **ready))
+            writes.append(change(row, "fire", now, topics=(), gather=None, **ready))
     if writes:
         changed += appended((yield combine(writes)))
     if counts:
@@ -47,7 +47,7 @@ def fire_timers(app: AppContext) -> Steps[Changed]:
 
 
 def _release_order(row: Row[JobRecord], at: int, reader: Reader, _: object) -> Write:
-    released = supersede(row, at, holds_order=False, topics=(), due_at=None)
+    released = change(row, "leave", at, topics=(), due_at=None)
     return combine([released, *endings.release_next(reader, row, at)])
 
 
@@ -60,7 +60,7 @@ def _check_sources(row: Row[JobRecord], now: int) -> Steps[Changed]:
     def decide(reader: Reader, _: object) -> Write:
         if topics.has_changed(reader, keys.key_of(row.record), [topic], used):
             return Write()  # The timer stays due.
-        return combine([supersede(row, now, topics=(topic,)), topics.watch([topic])])
+        return combine([change(row, "watch", now, topics=(topic,)), topics.watch([topic])])
 
     return appended((yield Decision(decide)))
 

@@ -14,7 +14,7 @@ from journal._core.jobs.changes import cancelling
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.reading import first_rows
-from journal._core.jobs.model.states import Changed, appended, change, combine, supersede
+from journal._core.jobs.model.states import Changed, appended, change, combine
 from journal._core.jobs.queue import intake
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
@@ -105,7 +105,7 @@ class TopicPoller:
         now, writes = self._ctx.now(), []
         for row in (yield Read(partial(first_rows, prefix=prefix, limit=PAGE_RECORDS))):
             remaining = tuple(other for other in row.record.topics if other != topic)
-            writes.append(supersede(row, now, topics=remaining, due_at=row.record.due_at if remaining else 1))
+            writes.append(change(row, "settle", now, topics=remaining, due_at=row.record.due_at if remaining else now))
         return appended((yield combine(writes)))
 
     def _wake_decodable(self, handler: HandlerSpec, prefix: bytes) -> Steps[Changed]:
