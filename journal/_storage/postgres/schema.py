@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._format import records
 from journal._format.records import FORMAT_VERSION, Header, MoveRow
 from journal._storage.postgres.client import (
     LOCK_TIMEOUT,
@@ -112,7 +113,15 @@ def upgrade_sql() -> str:
 
 
 def _read_file(name: str) -> str:
-    return (resources.files(__package__) / "sql" / f"{name}.sql").read_text("utf-8")
+    """Read a script, and replace each subscript such as `[JobRecord.status]` with the number of that field."""
+    script = (resources.files(__package__) / "sql" / f"{name}.sql").read_text("utf-8")
+    return re.sub(r"\[([A-Z]\w+)\.(\w+)\]", _subscript, script)
+
+
+def _subscript(match: re.Match[str]) -> str:
+    kind = getattr(records, match[1])
+    has_tag = kind.__struct_config__.tag is not None  # The tag is stored before the fields.
+    return f"[{1 + has_tag + kind.__struct_fields__.index(match[2])}]"
 
 
 def read_header(client: Client, *, readonly: bool = False) -> Any:

@@ -1,6 +1,7 @@
 -- Views for reports. A view can show a commit a moment before it is durable.
 --
 -- A migration replaces these objects without dropping them, because users may have views that depend on them.
+-- `schema.py` replaces a subscript such as `JobRecord.status` with the number of that field.
 
 -- Decode UTF-8. Text that contains NUL is shown with octal escapes.
 CREATE OR REPLACE FUNCTION :schema.to_text(data bytea) RETURNS text LANGUAGE sql STABLE
@@ -65,19 +66,24 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE VIEW :schema.operations AS
-SELECT position, :schema.to_time(at) AS at, :schema.to_text(stream) AS stream, :schema.to_bigint(field[3]) AS epoch,
-    sequence, :schema.to_text(field[4]) AS op_id, :schema.to_text(field[5]) AS actor,
-    :schema.to_text(nullif(field[8], ''))::json AS operation
+SELECT position, :schema.to_time(at) AS at, :schema.to_text(stream) AS stream,
+    :schema.to_bigint(field[OperationRecord.epoch]) AS epoch,
+    sequence, :schema.to_text(field[OperationRecord.op_id]) AS op_id,
+    :schema.to_text(field[OperationRecord.actor]) AS actor,
+    :schema.to_text(nullif(field[OperationRecord.payload], ''))::json AS operation
 FROM :schema.log, :schema.unpack(body) AS field WHERE sequence IS NOT NULL;
 COMMENT ON VIEW :schema.operations IS 'The operations of all epochs. The column operation is null after compaction.';
 
 CREATE OR REPLACE VIEW :schema.effect_events AS
-SELECT position, :schema.to_time(at) AS at, :schema.to_text(key) AS key, phase, :schema.to_bigint(field[7]) AS attempt,
-    (ARRAY['at_most_once', 'idempotent'])[:schema.to_bigint(field[8])] AS guarantee,
-    (ARRAY['run', 'reconcile', 'resolve'])[:schema.to_bigint(field[14])] AS via,
-    :schema.to_text(nullif(field[15], ''))::json AS proof, :schema.to_text(field[16]) AS reason,
-    :schema.to_text(field[17]) AS error, lpad(encode(nullif(field[9], E'\\x00'), 'hex'), 16, '0') AS owner,
-    :schema.to_time(:schema.to_bigint(field[6])) AS first_at
+SELECT position, :schema.to_time(at) AS at, :schema.to_text(key) AS key, phase,
+    :schema.to_bigint(field[EffectEntry.attempts]) AS attempt,
+    (ARRAY['at_most_once', 'idempotent'])[:schema.to_bigint(field[EffectEntry.guarantee])] AS guarantee,
+    (ARRAY['run', 'reconcile', 'resolve'])[:schema.to_bigint(field[EffectEntry.via])] AS via,
+    :schema.to_text(nullif(field[EffectEntry.proof], ''))::json AS proof,
+    :schema.to_text(field[EffectEntry.reason]) AS reason,
+    :schema.to_text(field[EffectEntry.error]) AS error,
+    lpad(encode(nullif(field[EffectEntry.owner], E'\\x00'), 'hex'), 16, '0') AS owner,
+    :schema.to_time(:schema.to_bigint(field[EffectEntry.first_at])) AS first_at
 FROM :schema.log, :schema.unpack(body) AS field WHERE kind = 'durability/effect';
 COMMENT ON VIEW :schema.effect_events IS 'The history of all effects. A tuple key is shown as a JSON array.';
 
@@ -97,45 +103,52 @@ RETURN (
 -- A job has no record until a worker has seen it. Its labels, delay and parent then follow its operation in the log.
 CREATE OR REPLACE VIEW :schema.jobs AS
 WITH handlers AS (
-    SELECT substr(saved.key, 2) AS name, field[1] AS stream,
-        greatest(:schema.to_bigint(field[2]), :schema.to_bigint((:schema.unpack(cursor.value))[1])) AS seen
+    SELECT substr(saved.key, 2) AS name, field[HandlerRow.stream] AS stream,
+        greatest(:schema.to_bigint(field[HandlerRow.start]),
+            :schema.to_bigint((:schema.unpack(cursor.value))[CursorRow.cursor])) AS seen
     FROM :schema.map AS saved CROSS JOIN :schema.unpack(saved.value) AS field
         LEFT JOIN :schema.map AS cursor ON cursor.key = E'\\x02'::bytea || 'handler:'::bytea || substr(saved.key, 2)
     WHERE saved.key >= E'\\x06' AND saved.key < E'\\x07'  -- HANDLERS
 ), backlog AS MATERIALIZED (
-    SELECT name, log.stream, position, at, field[3] AS epoch, field[4] AS op_id
+    SELECT name, log.stream, position, at, field[OperationRecord.epoch] AS epoch, field[OperationRecord.op_id] AS op_id
     FROM handlers JOIN :schema.log ON log.stream = handlers.stream AND position > seen, :schema.unpack(body) AS field
-    WHERE field[8] <> '' AND NOT EXISTS (
+    WHERE field[OperationRecord.payload] <> '' AND NOT EXISTS (
         SELECT FROM :schema.map WHERE key = E'\\x29'::bytea || int8send(log.position)
             || substr(int4send(length(name)), 4) || name)
 ), options AS MATERIALIZED (
     SELECT kind, :schema.unpack(body) AS field FROM :schema.log
     WHERE position > (SELECT min(position) FROM backlog) AND kind IN ('durability/labels', 'durability/submission')
 )
-SELECT :schema.to_text(field[2]) AS handler, :schema.to_text(field[5]) AS id, :schema.to_text(field[10]) AS status,
-    :schema.to_text(field[17]) AS reason, :schema.to_text(field[18]) AS error,
-    :schema.to_text(nullif(field[19], ''))::json AS result, :schema.to_labels(field[46]) AS labels,
-    :schema.to_text(nullif(substr(field[47], 10), '')) AS parent_handler,
-    :schema.to_text(nullif(field[48], '')) AS parent_id,
-    CASE WHEN field[10] = 'running' THEN :schema.to_text(field[26]) END AS worker,
-    :schema.to_bigint(field[13]) AS failures, :schema.to_time(:schema.to_bigint(field[7])) AS submitted_at,
+SELECT :schema.to_text(field[JobRecord.handler]) AS handler, :schema.to_text(field[JobRecord.op_id]) AS id,
+    :schema.to_text(field[JobRecord.status]) AS status,
+    :schema.to_text(field[JobRecord.reason]) AS reason, :schema.to_text(field[JobRecord.error]) AS error,
+    :schema.to_text(nullif(field[JobRecord.result], ''))::json AS result,
+    :schema.to_labels(field[JobRecord.labels]) AS labels,
+    :schema.to_text(nullif(substr(field[JobRecord.parent], 10), '')) AS parent_handler,
+    :schema.to_text(nullif(field[JobRecord.parent_id], '')) AS parent_id,
+    CASE WHEN field[JobRecord.status] = 'running' THEN :schema.to_text(field[JobRecord.worker]) END AS worker,
+    :schema.to_bigint(field[JobRecord.failures]) AS failures,
+    :schema.to_time(:schema.to_bigint(field[JobRecord.submitted_at])) AS submitted_at,
     :schema.to_time(at) AS updated_at,
-    CASE WHEN field[10] = 'waiting' THEN :schema.to_time(:schema.to_bigint(field[16])) END AS due_at,
-    :schema.to_bigint(field[6]) AS operation_position
+    CASE WHEN field[JobRecord.status] = 'waiting'
+        THEN :schema.to_time(:schema.to_bigint(field[JobRecord.due_at])) END AS due_at,
+    :schema.to_bigint(field[JobRecord.operation]) AS operation_position
 FROM :schema.map JOIN :schema.log USING (position), :schema.unpack(body) AS field
 WHERE map.key >= E'\\x29' AND map.key < E'\\x2a' AND kind IN ('durability/job', 'durability/park')  -- JOBS
-    AND field[52] IS DISTINCT FROM E'\\xc3'::bytea  -- `is_expired` is not true
+    AND field[JobRecord.is_expired] IS DISTINCT FROM E'\\xc3'::bytea
 UNION ALL
 SELECT :schema.to_text(name), :schema.to_text(op_id), CASE WHEN not_before IS NULL THEN 'pending' ELSE 'waiting' END,
-    CASE WHEN not_before IS NOT NULL THEN 'delay' END, NULL, NULL, :schema.to_labels(labels.field[8]),
-    :schema.to_text(nullif(substr(submission.field[8], 10), '')), :schema.to_text(nullif(submission.field[9], '')),
+    CASE WHEN not_before IS NOT NULL THEN 'delay' END, NULL, NULL, :schema.to_labels(labels.field[LabelRecord.labels]),
+    :schema.to_text(nullif(substr(submission.field[SubmissionRecord.parent], 10), '')),
+    :schema.to_text(nullif(submission.field[SubmissionRecord.parent_id], '')),
     NULL, 0, :schema.to_time(at), :schema.to_time(at), :schema.to_time(not_before), position
 FROM backlog
     LEFT JOIN options AS labels ON labels.kind = 'durability/labels'
-        AND (labels.field[2], labels.field[4], labels.field[5]) = (name, epoch, op_id)
+        AND (labels.field[LabelRecord.handler], labels.field[LabelRecord.epoch], labels.field[LabelRecord.op_id])
+            = (name, epoch, op_id)
     LEFT JOIN options AS submission ON submission.kind = 'durability/submission'
-        AND (submission.field[2], submission.field[3], submission.field[4]) = (stream, epoch, op_id),
-    nullif(:schema.to_bigint(submission.field[7]), 0) AS not_before;
+        AND (submission.field[SubmissionRecord.stream], submission.field[SubmissionRecord.epoch], submission.field[SubmissionRecord.op_id]) = (stream, epoch, op_id),
+    nullif(:schema.to_bigint(submission.field[SubmissionRecord.not_before]), 0) AS not_before;
 COMMENT ON VIEW :schema.jobs IS 'The current state of each job.';
 
 -- A commit counts as a heartbeat. After a server start, owners get the full period to reconnect.
