@@ -372,9 +372,7 @@ class Queue:
         now = ctx.now()
         has_waited = bool(row.position) and row.record.status == "waiting"  # Another host's clock may be ahead.
         is_delayed = row.record.is_new and row.record.not_before > now and not has_waited
-        if job.error is not None:
-            choice.write = intake.park_invalid(job, now)
-        elif is_delayed or (row.position and row.record.order is None):
+        if job.error is not None or is_delayed or (row.position and row.record.order is None):
             choice.write = intake.enqueue(job, now)
         return choice
 

@@ -191,17 +191,13 @@ def first_write(job: NewJob, write: Write) -> Write:
     return write
 
 
-def park_invalid(job: NewJob, at: int, **fields: Any) -> Write:
-    """Return the write that parks a job for which one of the handler's functions has failed."""
-    write = change(job.row, "park", at, reason="invalid-operation", error=job.error, **job.fields | fields)
-    return first_write(job, write)
-
-
 def enqueue(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
-    """Return the write that records a new job as pending, or as waiting until the end of its delay."""
+    """Return the write that records a new job: parked if it has an `error`, waiting if it is delayed, or else pending."""
     record = job.row.record
     fields = job.fields | fields
     not_before = max(not_before, record.not_before)
+    if job.error is not None:
+        return first_write(job, change(job.row, "park", at, reason="invalid-operation", error=job.error, **fields))
     if not_before > at:
         return first_write(job, change(job.row, "delay", at, reason="delay", due_at=not_before, **fields))
     ready_at = max(record.submitted_at, not_before)
@@ -223,7 +219,7 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
             order = order_of(ctx, handler, payload)
         except Exception as error:  # noqa: BLE001 - recorded
             if row.record.status != "parked":
-                obstacle.append(park_invalid(NewJob(row, error=error_text(error, ctx.redact)), now))
+                obstacle.append(enqueue(NewJob(row, error=error_text(error, ctx.redact)), now))
             through = row.record.operation - 1  # The cursor stays before this job, which holds back all later jobs.
             break
         jobs.append(prepare(ctx, handler, row, payload))
@@ -252,16 +248,10 @@ def _place(reader: Reader, handler: HandlerSpec, jobs: list[NewJob], at: int) ->
     writes = []
     for job in jobs:
         order = job.fields["order"]
-        writes.append(_record(job, at, is_behind=order in busy))
+        writes.append(enqueue(job, at, is_behind=order in busy))
         if order:
             busy.add(order)
     return writes
-
-
-def _record(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
-    if job.error is not None:
-        return park_invalid(job, at, **fields)
-    return enqueue(job, at, not_before, **fields)
 
 
 def _debounce(
@@ -284,7 +274,7 @@ def _debounce(
         if debounce.maximum is not None:
             not_before = min(not_before, debounced_at + debounce.maximum)
         is_behind = len(unstarted) < len(queued)
-        writes.append(_record(last, at, not_before, is_behind=is_behind, debounced_at=debounced_at))
+        writes.append(enqueue(last, at, not_before, is_behind=is_behind, debounced_at=debounced_at))
 
     watched = reading.get_all(reader, [store.WATCHED + keys.key_of(job.row.record) for job in replaced])
     for job in replaced:
