@@ -66,6 +66,23 @@ def test_results_are_kept_and_nothing_runs_again(old: str) -> None:
         assert list(app.journal.verify()) == []
 
 
+def test_finished_job_still_holds_back_its_group(old: str) -> None:
+    """The job `uncertain` was cancelled while its request could still arrive."""
+    migrate(old)
+    clock = ManualClock()
+    clock.advance(31 * DAY)
+    shop = Shop(old, clock)
+
+    with contextlib.closing(shop.app) as app:
+        shop.order.submit("uncertain", id="next")
+        app.recover()
+        assert shop.calls == []
+
+        clock.advance(60)
+        app.recover()
+        assert shop.calls[0] == "order uncertain"
+
+
 def test_journal_with_unfinished_jobs_is_refused_unchanged(new_old_journal: Callable[..., str]) -> None:
     """One job is waiting, one is parked, one has no record, and one is in the outbox."""
     old = new_old_journal(UNFINISHED)

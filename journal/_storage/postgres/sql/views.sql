@@ -147,7 +147,8 @@ FROM backlog
         AND (labels.field[LabelRecord.handler], labels.field[LabelRecord.epoch], labels.field[LabelRecord.op_id])
             = (name, epoch, op_id)
     LEFT JOIN options AS submission ON submission.kind = 'durability/submission'
-        AND (submission.field[SubmissionRecord.stream], submission.field[SubmissionRecord.epoch], submission.field[SubmissionRecord.op_id]) = (stream, epoch, op_id),
+        AND (submission.field[SubmissionRecord.stream], submission.field[SubmissionRecord.epoch],
+            submission.field[SubmissionRecord.op_id]) = (stream, epoch, op_id),
     nullif(:schema.to_bigint(submission.field[SubmissionRecord.not_before]), 0) AS not_before;
 COMMENT ON VIEW :schema.jobs IS 'The current state of each job.';
 
