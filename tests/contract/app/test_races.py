@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed
-from journal._core.jobs.model.states import supersede
+from journal._core.jobs.model.states import Transition, change
 from journal._core.jobs.model.topics import Inbox
 from journal._core.log import append
 from journal._format.job_index import JOB_STATUSES, JOBS, name_key
@@ -133,8 +133,8 @@ def test_cursor_stays_before_a_job_whose_status_keeps_changing(app: App, monkeyp
     def scan_after_change(start: bytes, end: bytes, limit: int) -> list[Row]:
         (row,) = scan(JOBS, prefix_end(JOBS), 1)
         if start.startswith(JOB_STATUSES + name_key(row.record.status)):
-            other = "parked" if row.record.status == "waiting" else "waiting"
-            app.journal._handle.group.commit([Pending(supersede(row, row.record.at, status=other))])
+            event: Transition = "park" if row.record.status == "waiting" else "delay"
+            app.journal._handle.group.commit([Pending(change(row, event, row.record.at))])
         return scan(start, end, limit)
 
     job = fulfil.submit("1", id="1")
