@@ -241,6 +241,9 @@ class Reader(Protocol):
         A short list does not mark the end of the range. Only an empty list or a `LastPage` does.
         """
 
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+        """Act like `scan`, but return the last rows, in descending order. A scan cannot resume at a corrupt row."""
+
     def read_log(self, after: int, limit: int) -> list[Row]:
         """Return the next records, corrupt ones included. Only an empty list marks the end."""
 
@@ -263,8 +266,8 @@ class Reader(Protocol):
         a read of all streams, any corrupt record may be an operation.
         """
 
-    def last_operation(self, stream: str, through: int) -> int:
-        """Return the position of the stream's last operation at or before `through`, or 0."""
+    def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
+        """Return the position of the stream's last operation at or before `through`, or 0. Ignore the last `skip`."""
 
 
 class Store(Reader, Protocol):
@@ -433,3 +436,12 @@ def in_key_order(keys: Iterable[bytes], rows: Iterable[Row]) -> list[Row | None]
 def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
     """Act like `scan_range`, but raise `CorruptRecordError` at a corrupt row."""
     return checked(scan_range(reader, start, end, page))
+
+
+def scan_valid_back(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
+    """Act like `scan_valid`, but in descending order."""
+    while rows := reader.scan_back(start, end, page):
+        yield from checked(rows)
+        if isinstance(rows, LastPage):
+            return
+        end = rows[-1].key

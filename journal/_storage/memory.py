@@ -66,6 +66,11 @@ class MemoryStore:
             rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
             return _store.LastPage(rows) if len(rows) < limit else rows
 
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+        with self._snapshot():
+            stop = bisect.bisect_left(self._sorted_keys, end)
+            return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
+
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         with self._snapshot():
             return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
@@ -91,11 +96,11 @@ class MemoryStore:
             operations = [_store.operation_json(position, self._log[position - 1]) for position in page]
             return _store.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
 
-    def last_operation(self, stream: str, through: int) -> int:
+    def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         with self._snapshot():
             positions = self._operations.get(stream, [])
-            count = bisect.bisect_right(positions, through)
-            return positions[count - 1] if count else 0
+            count = bisect.bisect_right(positions, through) - skip
+            return positions[count - 1] if count > 0 else 0
 
     def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
         cache: dict[Any, Any] = {}

@@ -52,6 +52,7 @@ from journal._store import (
     read_together,
     scan_all,
     scan_range,
+    scan_valid_back,
 )
 
 KEY = b"\x01key"
@@ -116,6 +117,8 @@ def test_operations_are_read_by_stream_from_any_position(store: Store) -> None:
     assert op_ids(store, None) == ["1", "2", "3", "5", "6"]
     assert op_ids(store, "a", after=1) == ["2", "3", "6"]
     assert [store.last_operation("a", through) for through in range(7)] == [0, 1, 2, 3, 3, 3, 6]
+    assert [store.last_operation("a", 6, skip) for skip in range(6)] == [6, 3, 2, 1, 0, 0]
+    assert [store.last_operation("a", 2, skip) for skip in range(3)] == [2, 1, 0]
 
 
 def test_reset_restarts_the_sequence(store: Store) -> None:
@@ -239,11 +242,24 @@ def test_scan_is_sorted_by_bytes_and_bounded(store: Store) -> None:
     assert len(store.scan(OPEN, OPEN + b"\xff", 3)) == 3
 
 
+@pytest.mark.parametrize("page", [1, 2, 10])
+def test_backward_scan_is_the_reverse_of_a_scan(store: Store, page: int) -> None:
+    keys = [b"\x01a", b"\x01a\x00", b"\x01b", "\x01é".encode()]
+    commit(store, *[Write(records=[event(INTENT, key=key)]) for key in keys])
+    bounds = [OPEN, *(OPEN + key for key in keys), OPEN + b"\x01aa", prefix_end(OPEN)]
+
+    for start in bounds:
+        for end in bounds:
+            assert list(scan_valid_back(store, start, end, page)) == list(scan_range(store, start, end))[::-1]
+    assert [row.record.key for row in store.scan_back(OPEN, prefix_end(OPEN), page)] == keys[::-1][:page]
+
+
 def test_scan_goes_on_after_a_page_that_was_cut_short_by_its_size(store: Store) -> None:
     keys = [KEY + name for name in (b"a", b"b", b"c")]
     commit(store, Write(records=[StepRecord(key, 5, b"1" * (PAGE_BYTES_MAX // 2)) for key in keys]))
 
     assert [row.record.key for row in scan_all(store, STEPS)] == keys
+    assert [row.record.key for row in scan_valid_back(store, STEPS, prefix_end(STEPS))] == keys[::-1]
 
 
 def test_functions_that_read_together_may_read_more_than_once(store: Store) -> None:

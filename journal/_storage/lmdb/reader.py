@@ -8,6 +8,7 @@ case to `Snapshot.rows`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import islice, takewhile
 from typing import Any, Final
 
 import msgspec
@@ -78,6 +79,10 @@ class Snapshot(msgspec.Struct):
         """Return the first rows in a range."""
         return self.load(self.rows(start, end, limit), _store.PAGE_BYTES_MAX)
 
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+        """Return the last rows in a range, in descending order."""
+        return self.load(self._last_rows(start, end, limit), _store.PAGE_BYTES_MAX)
+
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
         page = self.log(after, limit)
@@ -115,24 +120,18 @@ class Snapshot(msgspec.Struct):
             return _store.OperationPage([], after, True)
         return self._read_all(after, limit) if stream is None else self._read_stream(stream, after, limit)
 
-    def last_operation(self, stream: str, through: int) -> int:
-        """Return the position of the stream's last operation at or before `through`, or 0."""
+    def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
+        """Return the position of the stream's last operation at or before `through`, or 0. Ignore the last `skip`."""
         prefix = lmdb_format.range_prefix(stream)
         start = prefix + _store.pack_u64(min(through, lmdb_format.POSITION_MAX))
-        for _, value in self.rows(start, _store.prefix_end(prefix), 1):
-            if not value:
+        for key, first in self.rows(start, _store.prefix_end(prefix), 1) + self._last_rows(prefix, start, skip + 1):
+            if not first:
                 raise _corrupt_row(prefix, stream)
-            if lmdb_format.from_bytes(value[:8]) <= through:
-                return through
-        cursor = self.txn.cursor()
-        self._seek_before(cursor, start)
-        last = 0
-        for key, value in cursor.iternext():
-            if lmdb_format.is_valid(key, value):
-                if key >= start:
-                    break
-                last = lmdb_format.from_bytes(key[-8:]) if key.startswith(prefix) else 0
-        return last
+            positions = range(lmdb_format.from_bytes(first[:8]), min(lmdb_format.from_bytes(key[-8:]), through) + 1)
+            if skip < len(positions):
+                return positions[-1 - skip]
+            skip -= len(positions)
+        return 0
 
     def search(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the stored values by key. Raise `CorruptRecordError` if a key may be missing due to corruption."""
@@ -258,6 +257,21 @@ class Snapshot(msgspec.Struct):
         if end == before + b"\x00":
             return page
         return page + [(end, b"") for row in corrupt if _may_belong(row, start, end, before, following)]
+
+    def _last_rows(self, start: bytes, end: bytes, limit: int) -> list[Item]:
+        """Act like `rows`, but return the last rows, in descending order.
+
+        The cursor moves backwards only to choose where the page starts. `rows` reads the page, so its checks all apply.
+        """
+        cursor = self.txn.cursor()
+        self._seek_before(cursor, end)
+        earlier = (key for key, value in cursor.iterprev() if key < end and lmdb_format.is_valid(key, value))
+        first = next(islice(takewhile(lambda key: key >= start, earlier), limit - 1, None), start)
+        items: list[Item] = []
+        while page := self.rows(first, end, limit):
+            items += page
+            first = page[-1][0] + b"\x00"
+        return items[::-1]
 
     def _seek_before(self, cursor: Any, start: bytes) -> bool:
         """Move to a valid row before `start`, or to the first row. Return whether corruption misled LMDB's search."""

@@ -126,6 +126,10 @@ class LmdbStore:
         """Return the first rows in a range."""
         return self._read(Snapshot.scan, start, end, limit)
 
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
+        """Return the last rows in a range, in descending order."""
+        return self._read(Snapshot.scan_back, start, end, limit)
+
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
         return self._read(Snapshot.read_log, after, limit)
@@ -142,9 +146,9 @@ class LmdbStore:
         """Return the next operations."""
         return self._read(Snapshot.read_operations, stream, after, limit)
 
-    def last_operation(self, stream: str, through: int) -> int:
+    def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         """Return the position of the stream's last operation at or before `through`."""
-        return self._read(Snapshot.last_operation, stream, through)
+        return self._read(Snapshot.last_operation, stream, through, skip)
 
     def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
         """Return this store, whose readers see only durable commits."""

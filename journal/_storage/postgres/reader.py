@@ -43,7 +43,14 @@ class QueryReader:
         return in_key_order(keys, map(load_row, self.fetch(encode_query("get", keys=keys), map(key_range, keys))))
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
-        query = encode_query("scan", low=start, high=end, count=limit)
+        return self._scan("scan", start, end, limit)
+
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+        rows = self._scan("scan_back", start, end, limit)
+        return type(rows)(reversed(rows))
+
+    def _scan(self, method: str, start: bytes, end: bytes, limit: int) -> list[Row]:
+        query = encode_query(method, low=start, high=end, count=limit)
         page: list[PackedRow] = self.fetch(query, [(start, end)])
         rows = map(load_row, page)
         if len(page) < limit and sum(len(value or body or b"") for _, _, value, _, _, body in page) < PAGE_BYTES_MAX:
@@ -98,8 +105,8 @@ class QueryReader:
         is_last = len(page) < limit and sum(len(packed[-1]) for packed in page) < PAGE_BYTES_MAX
         return OperationPage(operations, after, is_last)
 
-    def last_operation(self, stream: str, through: int) -> int:
-        return int(self._fetch_stream("last_operation", stream, through, 1))
+    def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
+        return int(self._fetch_stream("last_operation", stream, through, skip))
 
     def read_pruned(self, positions: Sequence[int]) -> dict[int, PrunedRecord]:
         """Return the valid pruned records among the first records at or after each position."""

@@ -27,7 +27,9 @@ from journal._store import (
     Receipt,
     Write,
     pack_u64,
+    prefix_end,
     scan_all,
+    scan_valid_back,
 )
 from journal._support import files
 from tests.support.journals import accept
@@ -59,6 +61,9 @@ def test_flipped_byte_is_detected_and_never_hides_a_row(golden: Path, offset: in
                 assert snapshot.search([key]) == {key: value}
         for table in INDEX_TABLES:
             assert len(list(scan_all(snapshot, table))) >= sum(key[:1] == table for key in rows)
+            with contextlib.suppress(CorruptRecordError):
+                found = [row.key for row in scan_valid_back(snapshot, table, prefix_end(table), 2)]
+                assert found == [key for key in reversed(rows) if key[:1] == table]
         with contextlib.suppress(CorruptRecordError):
             page = snapshot.read_operations(None, 0, 100)
             assert len(page.operations) == 5 or not page.is_last
@@ -107,6 +112,20 @@ def test_writes_around_an_out_of_order_key_hide_no_row(path: Path, open_store: O
         written = [name for name in new if commit(store, Write(records=step(name).records)) == [Receipt]]
         assert Receipt not in commit(store, *map(step, old + written))
         store.close()
+
+
+@pytest.mark.parametrize("offset, mask", [(0, 0xFF), (0, 0x10), (1, 0x80), (3, 0x40), (3, 0x20), (-1, 1)])
+def test_backward_scan_never_passes_a_corrupt_row(path: Path, open_store: OpenStore, offset: int, mask: int) -> None:
+    with contextlib.closing(open_store()) as store:
+        commit(store, *(step(f"k{number}") for number in range(5)))
+    content = (path / "data.mdb").read_bytes()
+    for key, value in index_rows(path).items():
+        (path / "data.mdb").write_bytes(content)
+        flip(path, key + value, offset, mask)
+        with contextlib.closing(open_store()) as store:
+            for page in (1, 2, 10):
+                with pytest.raises(CorruptRecordError):
+                    list(scan_valid_back(store, STEPS, prefix_end(STEPS), page))
 
 
 def test_write_that_meets_corruption_fails_alone(golden: Path, open_store: OpenStore) -> None:

@@ -59,7 +59,7 @@ BEGIN
         RETURN :schema.pack(coalesce((
             SELECT position FROM :schema.log
             WHERE stream >= q.stream AND (stream, position) <= (q.stream, q.position) AND stream <= q.stream
-            ORDER BY stream DESC, position DESC LIMIT 1), 0));
+            ORDER BY stream DESC, position DESC OFFSET q.count LIMIT 1), 0));
     WHEN 'scan' THEN
         RETURN :schema.get_rows(ARRAY(
             SELECT key FROM (
@@ -67,6 +67,15 @@ BEGIN
                     SELECT key, coalesce(
                         length(value), (SELECT length(body) FROM :schema.log WHERE position = map.position), 0)
                     FROM :schema.map WHERE key >= q.low AND key < q.high ORDER BY key LIMIT q.count
+                ) AS page (key, size)
+            ) AS sized WHERE bytes_before < q.bytes));
+    WHEN 'scan_back' THEN
+        RETURN :schema.get_rows(ARRAY(
+            SELECT key FROM (
+                SELECT key, sum(size) OVER (ORDER BY key DESC) - size AS bytes_before FROM (
+                    SELECT key, coalesce(
+                        length(value), (SELECT length(body) FROM :schema.log WHERE position = map.position), 0)
+                    FROM :schema.map WHERE key >= q.low AND key < q.high ORDER BY key DESC LIMIT q.count
                 ) AS page (key, size)
             ) AS sized WHERE bytes_before < q.bytes));
     WHEN 'locate' THEN
