@@ -131,7 +131,7 @@ class Admin:
         `prefix`, they are sorted by ID, unless the app's `retention` has deleted many of the matching jobs.
         """
         store = self._ctx.store
-        return search.job_page(store, search.select(store, filters), after, limit, self._ctx.now())
+        return search.job_page(store, search.select(store, filters), after, limit)
 
     def label_names(self) -> list[str]:
         """Return the names of the labels that jobs have, such as "customer", for example to suggest search filters.
@@ -261,7 +261,7 @@ class Admin:
         For example: `preview = admin.preview("retry", handler="fulfil")`. Look at the result's `count` and `jobs`, and
         then pass it to `apply` to carry out the action. `JobFilter` lists the filters.
         """
-        return bulk.preview(self._ctx.store, action, filters, self._ctx.now())
+        return bulk.preview(self._ctx.store, action, filters)
 
     def apply(
         self,

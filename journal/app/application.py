@@ -15,14 +15,14 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, Self, TypeVar, over
 from journal import sync
 from journal._codec.payloads import Codec
 from journal._core.jobs.model.declarations import CallSpec, LimitUse
-from journal._core.jobs.model.reading import JobName, info_of, search_jobs
-from journal._core.jobs.queue import intake, schedules
+from journal._core.jobs.model.reading import info_of
+from journal._core.jobs.queue import schedules
 from journal._core.jobs.running import waits
 from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
+from journal._core.reports import search
 from journal._core.requests import Steps
 from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
-from journal._format.records import STATUSES
 from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS
@@ -813,24 +813,17 @@ class App:
             parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`. The search uses an index.
 
         Raises:
-            ValueError: The status is unknown.
+            ValueError: The handler or the status is unknown.
+            JobNotFoundError: The parent does not exist, or `retention` has deleted it.
         """
-        if status is not None:
-            check_choice(status, "status", *STATUSES)
         name = handler.name if isinstance(handler, Handler) else handler
-        wanted = intake.check_labels({} if labels is None else labels)
-        statuses = [each for each in STATUSES if status in (None, each)]
-        rows = search_jobs(self._opener.get().handle.store, name, statuses, wanted, self._parent_name(parent))
+        filters: dict[str, Any] = {"handler": name, "status": status, "labels": labels, "parent": parent}
+        if isinstance(parent, Job):
+            filters["parent"] = job_name(self._opener, parent, "parent")
+        store = self._opener.get().handle.store
+        rows = search.matching(store, search.select(store, filters), oldest_first=True)
         functions = {name: each.function for name, each in self._registry.handlers.copy().items()}
         return (typed_info(row, functions.get(row.record.handler)) for row in rows)
-
-    def _parent_name(self, parent: Any) -> JobName | None:
-        match parent:
-            case None:
-                return None
-            case (str(handler), str(op_id)):
-                return JobName(handler, op_id)
-        return job_name(self._opener, parent, "a parent that is not a pair (handler, id)")
 
     async def jobs_async(
         self,

@@ -24,11 +24,11 @@ from journal.values.admin import Applied, JobFilter, Preview
 _SHOWN_JOBS: Final = 10
 
 
-def preview(reader: Reader, action: Any, filters: JobFilter, now: int) -> Preview:
+def preview(reader: Reader, action: Any, filters: JobFilter) -> Preview:
     """Count the jobs that an action would change. See `Admin.preview`."""
     position = reader.head()
     count, uncertain, shown = 0, 0, []
-    for row in _eligible(reader, action, filters, now):
+    for row in _eligible(reader, action, filters):
         if _needs_resolution(action, row.record):
             uncertain += 1
             continue
@@ -38,12 +38,12 @@ def preview(reader: Reader, action: Any, filters: JobFilter, now: int) -> Previe
     return Preview(action, filters, count, position, shown, uncertain)
 
 
-def _eligible(reader: Reader, action: Any, filters: JobFilter, now: int) -> Iterator[Row[JobRecord]]:
+def _eligible(reader: Reader, action: Any, filters: JobFilter) -> Iterator[Row[JobRecord]]:
     if action not in ("retry", "cancel"):
         raise ValueError(f"action must be 'retry' or 'cancel', not {action!r}")
     selection = search.select(reader, filters)
     statuses = [status for status in selection.statuses if status in TRANSITIONS[action]]
-    return search.matching(reader, msgspec.structs.replace(selection, statuses=statuses), now)
+    return search.matching(reader, msgspec.structs.replace(selection, statuses=statuses))
 
 
 def _needs_resolution(action: str, job: JobRecord) -> bool:
@@ -60,7 +60,7 @@ def apply(
     progress: Callable[[int], object] | None,
 ) -> Steps[Applied]:
     """Change the jobs of a preview that are still as it saw them. See `Admin.apply`."""
-    jobs = yield Read(partial(_unchanged_jobs, planned=planned, now=ctx.now()), is_long=True)
+    jobs = yield Read(partial(_unchanged_jobs, planned=planned), is_long=True)
     changes: dict[str, batches.Change] = {
         "retry": partial(resuming.retry_write, accept_changes=accept_changes, actor=actor, note=reason),
         "cancel": partial(cancelling.cancel_write, reason=reason, actor=actor),
@@ -71,7 +71,7 @@ def apply(
     return Applied(changed, max(planned.count - changed, 0))
 
 
-def _unchanged_jobs(reader: Reader, planned: Preview, now: int) -> list[JobRecord]:
-    rows = _eligible(reader, planned.action, planned.filters, now)
+def _unchanged_jobs(reader: Reader, planned: Preview) -> list[JobRecord]:
+    rows = _eligible(reader, planned.action, planned.filters)
     jobs = [row.record for row in rows if max(row.position, row.record.operation) <= planned.position]
     return [job for job in jobs if not _needs_resolution(planned.action, job)]

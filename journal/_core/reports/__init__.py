@@ -3,7 +3,7 @@
     overview      the state of the whole journal, for `Admin.status`
     flow_control  the state of limits and schedules
     failures      the unfinished jobs that have an error, grouped by its cause
-    search        the jobs that match some filters
+    search        the jobs that match some filters, also for `App.jobs`
     details       one job or effect, and the effects that need an operator
     log_entries   the public form of each kind of record
     audit         the differences between an effect's outcomes and the records of its provider

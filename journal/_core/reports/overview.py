@@ -18,7 +18,6 @@ from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
 from journal._core.reports.details import effect_detail, needing_attention
 from journal._core.reports.flow_control import FindZone, limit_statuses, schedule_statuses
-from journal._core.reports.search import recorded_from
 from journal._format import job_index as keys
 from journal._format.job_index import FINISH_TIMES, status_prefix
 from journal._format.records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
@@ -149,11 +148,8 @@ def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
 
 def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
     counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
-    times = [due_since]
-    times += [
-        row.record.ready_at or row.record.at
-        for row in islice(recorded_from(store, status_prefix("pending", name), 1, 0), 1)
-    ]
+    pending = job_reading.first_rows(store, status_prefix("pending", name), 1)
+    times = [due_since, *(row.record.ready_at or row.record.at for row in pending)]
     if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:
         # Beyond the first page, a job counts as pending until a worker has seen its delay.
         delayed = sum(job.status == "waiting" for job in first)
@@ -170,10 +166,8 @@ def _count_unrecorded(reader: Reader, first: list[JobRecord]) -> int:
     job = first[-1]
     (operation,) = reader.get([identity_key(job.stream, job.epoch, job.op_id)])
     later = read_stream(reader, job.stream)[1] - tombstones.operation_of(operation).record.sequence if operation else 0
-    for status in STATUSES:
-        later -= sum(
-            1 for _ in recorded_from(reader, status_prefix(status, job.handler), PAGE_RECORDS, job.operation + 1)
-        )
+    for prefix in (status_prefix(status, job.handler) for status in STATUSES):
+        later -= sum(1 for _ in scan_valid(reader, prefix + pack_u64(job.operation + 1), prefix_end(prefix)))
     return len(first) + max(later, 0)
 
 

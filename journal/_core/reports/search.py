@@ -1,5 +1,6 @@
-"""Finding the jobs that match an operator's filters.
+"""Finding the jobs that match some filters, for `App.jobs`, `Admin.jobs` and the bulk actions.
 
+`select` checks the filters. `matching` then yields all of their jobs, and `job_page` returns one page.
 One filter chooses the index to read, and the others are checked against each job that it yields.
 """
 
@@ -8,7 +9,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from itertools import chain, islice, takewhile
+from itertools import chain, groupby, islice
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -23,8 +24,8 @@ from journal._core.log.streams import read_epoch
 from journal._core.reports.failures import GROUP_ID, group_of
 from journal._core.validation import check_int
 from journal._format import job_index as keys
-from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord, Labels, TombstoneRecord
-from journal._store import PAGE_RECORDS, TIME_MAX, Reader, Row, Store, pack_u64, prefix_end, scan_valid
+from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord, JobStatus, Labels, TombstoneRecord
+from journal._store import PAGE_RECORDS, Reader, Row, Store, pack_u64, prefix_end, scan_valid, scan_valid_back
 from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.values import JobInfo
 from journal.values.admin import JobFilter, JobPage
@@ -43,16 +44,17 @@ Found = tuple[Place, Row[JobRecord] | None]
 
 
 class Selection(msgspec.Struct, frozen=True):
-    """A valid `JobFilter`. `handlers` has the saved handlers that it includes."""
+    """A valid `JobFilter`. `handlers` has the saved handlers that it includes, and `parent` is a `job_key`."""
 
+    handler: str | None
     handlers: dict[str, HandlerRow]
-    statuses: Collection[str]
+    statuses: Collection[JobStatus]
     op_id: str | None
     prefix: str | None
     labels: Labels
     error: str | None
     group: str | None
-    parent: JobName | None
+    parent: bytes | None
 
     def matches(self, job: JobRecord) -> bool:
         """Return whether a job passes all filters."""
@@ -60,19 +62,15 @@ class Selection(msgspec.Struct, frozen=True):
             return False
         if not job.op_id.startswith(self.prefix or "") or not set(self.labels) <= set(job.labels):
             return False
-        if self.parent and (job.parent_id, _parent_handler(job)) != (self.parent.op_id, self.parent.handler):
+        if self.parent and job.parent != self.parent:
             return False
         if self.error and self.error not in (job.error or "").casefold():
             return False
         return not self.group or self.group == group_of(job)
 
 
-def _parent_handler(job: JobRecord) -> str:
-    return keys.split_job_key(job.parent)[0]
-
-
 def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
-    """Check an operator's filters. Raise `TypeError` or `ValueError` if one is malformed."""
+    """Check the filters. Raise `TypeError` or `ValueError` for a bad one, or `JobNotFoundError` for an unknown parent."""
     given = {name: value for name, value in filters.items() if value is not None}
     for name in filters.keys() - JobFilter.__annotations__.keys():
         raise TypeError(f"unknown filter {name!r}; use one of: {', '.join(JobFilter.__annotations__)}")
@@ -83,10 +81,11 @@ def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
     handler = optional("handler", partial(check_name, what="handler", max_bytes=STREAM_BYTES_MAX))
     error = optional("error", partial(check_name, what="error", max_bytes=REASON_BYTES_MAX))
     group = optional("group", _check_group)
-    statuses: Collection[str] = optional("status", _check_status) or STATUSES
+    statuses: Collection[JobStatus] = optional("status", _check_status) or STATUSES
     if error or group:
         statuses = [status for status in statuses if status in UNFINISHED]
     return Selection(
+        handler=handler,
         handlers={handler: reading.find_handler(reader, handler)} if handler else reading.read_handlers(reader),
         statuses=statuses,
         op_id=optional("id", check_id),
@@ -94,7 +93,7 @@ def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
         labels=check_labels(given.get("labels", {})),
         error=error and error.casefold(),
         group=group,
-        parent=optional("parent", _check_parent),
+        parent=optional("parent", partial(_find_parent, reader)),
     )
 
 
@@ -103,7 +102,7 @@ def check_id(op_id: object) -> str:
     return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
 
 
-def _check_status(status: Any) -> list[str]:
+def _check_status(status: Any) -> list[JobStatus]:
     if status not in STATUSES:
         raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
     return [status]
@@ -115,19 +114,21 @@ def _check_group(group: Any) -> str:
     return group
 
 
-def _check_parent(parent: Any) -> JobName:
+def _find_parent(reader: Reader, parent: Any) -> bytes:
     match parent:
         case (handler, op_id):
-            return JobName(check_name(handler, "the parent's handler", STREAM_BYTES_MAX), check_id(op_id))
-    raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
+            parent = JobName(check_name(handler, "the parent's handler", STREAM_BYTES_MAX), check_id(op_id))
+    if not isinstance(parent, JobName):
+        raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
+    return keys.key_of(reading.find_job(reader, parent).record)
 
 
-def job_page(reader: Store, selection: Selection, after: Any, limit: Any, now: int) -> JobPage:
+def job_page(reader: Store, selection: Selection, after: Any, limit: Any) -> JobPage:
     """Return one page of the selected jobs. See `Admin.jobs`."""
     check_int(limit, "limit", 1)
     jobs: list[JobInfo] = []
     last = None if after is None else _parse_place(after)
-    for examined, (place, row) in enumerate(_candidates(reader, selection, last, min(limit + 1, PAGE_RECORDS), now)):
+    for examined, (place, row) in enumerate(_candidates(reader, selection, last, min(limit + 1, PAGE_RECORDS))):
         match = row if row and selection.matches(row.record) else None
         if last and ((match and len(jobs) == limit) or examined >= max(limit, EXAMINED_JOBS_MAX)):
             return JobPage(jobs, f"{last[0].hex()}:{last[1]}")
@@ -144,98 +145,79 @@ def _parse_place(after: Any) -> Place:
     raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
 
 
-def matching(reader: Reader, selection: Selection, now: int) -> Iterator[Row[JobRecord]]:
-    """Yield all selected jobs."""
-    found = _candidates(reader, selection, None, PAGE_RECORDS, now)
+def matching(reader: Reader, selection: Selection, *, oldest_first: bool = False) -> Iterator[Row[JobRecord]]:
+    """Yield all selected jobs in the order of `Admin.jobs`. `oldest_first` is for the filters of `App.jobs`."""
+    found = _candidates(reader, selection, None, PAGE_RECORDS, oldest_first=oldest_first)
     return (row for _, row in found if row and selection.matches(row.record))
 
 
-def _candidates(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
+def _candidates(
+    reader: Reader, selection: Selection, after: Place | None, page: int, *, oldest_first: bool = False
+) -> Iterator[Found]:
     """Yield the jobs of the index that is likely to have the fewest, starting behind `after`."""
+    mark = after[0] if after else b""
     if selection.op_id is not None:
         rows = reading.find_jobs(reader, [JobName(handler, selection.op_id) for handler in selection.handlers])
-        return _by_operation(reader, [partial(_listed_from, [row]) for row in rows if row], after, page)
+        return _merged([sorted(filter(None, rows), key=_place_of, reverse=True)], after)
     if selection.error or selection.group:
-        return _by_operation(reader, [partial(recorded_from, reader, keys.FAILING)], after, page)
+        return _merged([_failing(reader, mark, page)], after)
     if selection.parent is not None:
-        return _children(reader, selection, selection.parent, after, page)
+        prefix = keys.CHILDREN + selection.parent
+        children = scan_valid(reader, prefix + mark, prefix_end(prefix), page)
+        return _jobs_of(reader, selection, children, len(prefix), after, page)
     if list(selection.statuses) not in (["parked"], ["running"]):
         if selection.labels:
-            return _labelled(reader, selection, after, page, now)
+            prefix = _rarest_label(reader, selection.labels)
+            labelled = _back_from(reader, prefix, mark, page)
+            if oldest_first:
+                labelled = scan_valid(reader, prefix, prefix_end(prefix), page)
+            return _jobs_of(reader, selection, labelled, len(prefix), after, page)
         if selection.prefix and (by_id := _with_prefix(reader, selection, selection.prefix, after, page)):
             return by_id
-    sources: list[_Source] = []
+    if oldest_first:
+        return ((_place_of(row), row) for row in reading.list_jobs(reader, selection.handler, selection.statuses))
+    sources = []
     for name, saved in selection.handlers.items():
-        sources += [partial(recorded_from, reader, keys.status_prefix(status, name)) for status in selection.statuses]
         if "pending" in selection.statuses or "waiting" in selection.statuses:
-            sources.append(partial(_backlog_from, reader, name, saved.stream))
-    return _by_operation(reader, sources, after, page)
+            sources.append(_backlog(reader, name, saved.stream, mark, page))
+        sources += [_back_from(reader, keys.status_prefix(status, name), mark, page) for status in selection.statuses]
+    return _merged(sources, after)
 
 
-# Indexes in the order of the jobs' operations
-
-_Source = Callable[[int, int], Iterator[Row[JobRecord]]]
-"""Takes a page size and a position, and yields the jobs whose operations are at or after it, in log order."""
-
-
-def recorded_from(reader: Reader, prefix: bytes, page: int, start: int) -> Iterator[Row]:
-    """Yield the rows whose keys have a position of at least `start` after `prefix`."""
-    return scan_valid(reader, prefix + pack_u64(start), prefix_end(prefix), page)
+def _back_from(reader: Reader, prefix: bytes, mark: bytes, page: int) -> Iterator[Row]:
+    """Yield the rows with a prefix in descending order, starting with those whose keys continue with `mark`."""
+    return scan_valid_back(reader, prefix, prefix_end(prefix + mark), page)
 
 
-def _backlog_from(reader: Reader, handler: str, stream: str, page: int, start: int) -> Iterator[Row[JobRecord]]:
-    return reading.unrecorded_jobs(reader, handler, stream, page, start - 1)
+# Indexes in the order of the jobs' operations. Each is read from the position in `mark`, newest first.
 
 
-def _listed_from(rows: list[Row[JobRecord]], _page: int, start: int) -> Iterator[Row[JobRecord]]:
-    return (row for row in rows if row.record.operation >= start)
-
-
-def _by_operation(reader: Reader, sources: list[_Source], after: Place | None, page: int) -> Iterator[Found]:
-    end = reader.head() + 1
-    if after is not None:
-        end = min(end, int.from_bytes(after[0]) + 1)
-    found = [((_place_of(row), row) for row in _newest_first(source, end, page)) for source in sources]
-    merged = heapq.merge(*found, key=lambda item: item[0], reverse=True)
-    return (item for item in merged if after is None or item[0] < after)
+def _merged(sources: Iterable[Iterable[Row[JobRecord]]], after: Place | None) -> Iterator[Found]:
+    rows = heapq.merge(*sources, key=_place_of, reverse=True)
+    return ((_place_of(row), row) for row in rows if after is None or _place_of(row) < after)
 
 
 def _place_of(row: Row[JobRecord]) -> Place:
     return pack_u64(row.record.operation), row.record.handler
 
 
-def _newest_first(source: _Source, end: int, page: int) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs whose operations precede position `end`, newest first.
-
-    A source scans only forwards, so this reverses ranges of positions that have fewer than `page` jobs.
-    """
-    width, seen = end, end
-    while end:
-        start = max(0, end - width)
-        rows = islice(source(page, start), page if width > 1 else None)  # One operation can have many jobs.
-        window = list(takewhile(partial(_precedes, end), rows))
-        if len(window) >= page and width > 1:  # It may hold more. Estimate the width of one that fits.
-            seen = window[-1].record.operation
-            width = max(min(width // 2, seen - window[0].record.operation), 1)
-        elif not window and start - seen > 2 * page:  # Halve the gap to the latest job that was seen.
-            end, width = start, (start - seen) // 2
-        else:
-            yield from sorted(window, key=_place_of, reverse=True)
-            end, width = start, width * 2
+def _failing(reader: Reader, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that have an error. The index sorts the handlers of an operation by the length of their names."""
+    for _, rows in groupby(_back_from(reader, keys.FAILING, mark, page), key=lambda row: row.record.operation):
+        yield from sorted(rows, key=_place_of, reverse=True)
 
 
-def _precedes(end: int, row: Row[JobRecord]) -> bool:
-    return row.record.operation < end
+def _backlog(reader: Reader, handler: str, stream: str, mark: bytes, page: int) -> Iterator[Row[JobRecord]]:
+    """Yield the jobs that have no record. Pages grow from `page` operations, because any number may have a record."""
+    oldest = next(reading.unrecorded_jobs(reader, handler, stream, 1), None)
+    through = int.from_bytes(mark) or store.TIME_MAX
+    while oldest and oldest.record.operation <= through:
+        after = reader.last_operation(stream, through, skip=page)
+        yield from reversed(list(reading.unrecorded_jobs(reader, handler, stream, page, after, through)))
+        through, page = after, PAGE_RECORDS
 
 
 # Indexes of operations and labels
-
-
-def _children(reader: Reader, selection: Selection, parent: JobName, after: Place | None, page: int) -> Iterator[Found]:
-    """Yield a job's children in the order of their submission."""
-    prefix = keys.CHILDREN + keys.key_of(reading.find_job(reader, parent).record)
-    rows = scan_valid(reader, prefix + (after[0] if after else b""), prefix_end(prefix), page)
-    return _jobs_of(reader, selection, rows, len(prefix), after, page)
 
 
 def _with_prefix(
@@ -269,42 +251,12 @@ def _with_prefix(
     return chain(first, found)
 
 
-def _labelled(reader: Reader, selection: Selection, after: Place | None, page: int, now: int) -> Iterator[Found]:
-    """Yield the jobs that have the rarest of the labels, most recently submitted first."""
-    prefixes = [keys.label_prefix(*label) for label in selection.labels]
+def _rarest_label(reader: Reader, labels: Labels) -> bytes:
+    """Return the prefix of the rows of the label that has the fewest jobs, counting up to one page."""
+    prefixes = [keys.label_prefix(*label) for label in labels]
     if len(prefixes) > 1:
         prefixes.sort(key=lambda prefix: len(first_rows(reader, prefix, PAGE_RECORDS)))
-    prefix = prefixes[0]
-    if after is None:
-        first, end = _latest_first(reader, prefix, now, TIME_MAX, page), now
-    else:
-        first = scan_valid(reader, prefix + after[0], prefix_end(prefix + after[0][:8]), page)
-        end = int.from_bytes(after[0][:8])
-    rows = chain(first, _latest_first(reader, prefix, 0, end, page))
-    return _jobs_of(reader, selection, rows, len(prefix), after, page)
-
-
-def _latest_first(reader: Reader, prefix: bytes, start: int, end: int, page: int) -> Iterator[Row]:
-    """Yield the rows of a label with `start <= at < end`, latest first. Those with the same time are in key order.
-
-    A store scans only forwards, so this halves the range until a part has fewer than `page` rows, or only one time.
-    """
-
-    def scan(low: int, high: int, size: int) -> Iterator[Row]:
-        return scan_valid(reader, prefix + pack_u64(low), prefix + pack_u64(high), size)
-
-    rows = list(islice(scan(start, end, page), page))
-    if len(rows) < page:
-        yield from sorted(rows, key=lambda row: -row.record.at)
-        return
-    last = rows[-1].record.at
-    if next(scan(last + 1, end, 1), None) is None:
-        yield from scan(last, last + 1, page)
-        yield from _latest_first(reader, prefix, start, last, page)
-    else:
-        middle = (last + 1 + end) // 2
-        yield from _latest_first(reader, prefix, middle, end, page)
-        yield from _latest_first(reader, prefix, start, middle, page)
+    return prefixes[0]
 
 
 def _jobs_of(

@@ -1,7 +1,8 @@
-"""Finding jobs with `Admin.jobs`."""
+"""Finding jobs with `Admin.jobs` and `App.jobs`."""
 
 from typing import Any
 from unittest.mock import Mock
+from uuid import UUID
 
 import pytest
 
@@ -30,7 +31,7 @@ def test_search_by_label_lists_the_latest_submission_first(collector: Collector,
 
     found = all_pages(collector.admin, limit, labels={"customer": "ann"})
 
-    assert "".join(name[-1] for name in found) == "kijhgbcdefa"
+    assert "".join(name[-1] for name in found) == "kjihgfedcba"
 
 
 def test_search_by_several_labels_needs_all_of_them(app: App) -> None:
@@ -66,7 +67,7 @@ def test_search_by_error_finds_only_unfinished_jobs(app: App, limit: int) -> Non
     def fail(text: str) -> None:
         raise ValueError(text)
 
-    handlers = [app.handler("orders", name=name, retry=Retry(1))(fail) for name in "abc"]
+    handlers = [app.handler("orders", name=name, retry=Retry(1))(fail) for name in ("aa", "b", "c")]
     handlers[0].submit_all([("1", "No Route"), ("2", "declined"), ("3", "no route to host")])
     app.recover()
     admin = Admin(app.journal)
@@ -89,13 +90,13 @@ def test_search_by_parent_lists_children_in_order(app: App) -> None:
 def test_page_ends_after_a_bounded_search(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._core.reports.search.EXAMINED_JOBS_MAX", 2)
     collector.submit(*"abcde")
-    collector.admin.cancel("collect", "e", **BY)
+    collector.admin.cancel("collect", "a", **BY)
     filters: Any = {"labels": {"customer": "ann"}, "status": "cancelled"}
 
     page = collector.admin.jobs(limit=1, **filters)
 
     assert (page.jobs, page.next is not None) == ([], True)
-    assert all_pages(collector.admin, 1, **filters) == ["c/e"]
+    assert all_pages(collector.admin, 1, **filters) == ["c/a"]
 
 
 @pytest.mark.parametrize(
@@ -117,14 +118,73 @@ def test_malformed_filter_is_rejected(filters: Any, error: type[Exception]) -> N
         collector.admin.jobs(**filters)
 
 
+@pytest.mark.parametrize(
+    "filters, error",
+    [
+        ({"handler": "colect"}, ValueError),
+        ({"handler": 7}, TypeError),
+        ({"parent": "nightly"}, TypeError),
+        ({"parent": ("collect", "never")}, JobNotFoundError),
+    ],
+)
+def test_app_rejects_the_same_filters(collector: Collector, filters: Any, error: type[Exception]) -> None:
+    with pytest.raises(error):
+        collector.app.jobs(**filters)
+
+
+def test_handler_that_was_just_declared_has_no_jobs(collector: Collector) -> None:
+    collector.submit("a")
+
+    @collector.app.handler
+    def remind(invoice: str) -> None:
+        pass
+
+    assert list(collector.app.jobs(handler=remind)) == []
+
+
+def test_parent_is_the_job_that_now_has_the_id(app: App) -> None:
+    @app.handler(retry=Retry(1))
+    def child(name: str) -> None:
+        raise ValueError("declined")
+
+    @app.handler
+    def parent(name: str) -> None:
+        child.submit(name, id=name)
+
+    for name in ("old", "new"):
+        app.journal.reset("parent")
+        parent.submit(name, id=UUID(int=1))
+        app.recover()
+    filters: Any = {"parent": ("parent", UUID(int=1))}
+
+    assert [job.id for job in app.jobs(**filters)] == ["new"]
+    assert all_pages(Admin(app.journal), 1, error="declined", **filters) == ["c/new"]
+
+
+@pytest.mark.parametrize("limit", [1, 3, 50])
+def test_both_searches_list_a_backlog_in_opposite_orders(app: App, limit: int) -> None:
+    @app.handler
+    def work(number: int) -> None:
+        pass
+
+    for number in range(12):
+        job = work.submit(number, id=str(number))
+        if number in (0, 4, 5, 6, 7, 11):
+            job.cancel()
+
+    for status, count in ((None, 12), ("pending", 6), ("cancelled", 6)):
+        oldest_first = [f"w/{job.id}" for job in app.jobs(status=status)]
+        assert len(oldest_first) == count
+        assert all_pages(Admin(app.journal), limit, status=status) == oldest_first[::-1]
+
+
 def test_old_jobs_are_found_in_few_reads(collector: Collector, monkeypatch: pytest.MonkeyPatch) -> None:
     collector.park(*"abcd")
     store = collector.app.journal._store
-    monkeypatch.setattr(store, "head", lambda: 10**9)  # as if many other records had followed
-    monkeypatch.setattr(store, "scan", scan := Mock(wraps=store.scan))
+    monkeypatch.setattr(store, "scan_back", scan := Mock(wraps=store.scan_back))
 
-    assert [job.id for job in collector.admin.jobs(status="parked", limit=2).jobs] == ["d", "c"]
-    assert scan.call_count < 50
+    assert [job.id for job in collector.admin.jobs(handler="collect", status="parked", limit=2).jobs] == ["d", "c"]
+    assert scan.call_count == 1
 
 
 @pytest.mark.parametrize("remains", ["tombstones", "operations"])

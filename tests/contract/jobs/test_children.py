@@ -27,7 +27,6 @@ def test_parent_waits_for_its_child_without_a_slot(site: Site, app: App) -> None
     site.recover()
     assert job.result(0) == 6
     assert [info.id for info in app.jobs(parent=("parent", "p"), status="completed")] == ["c"]
-    assert list(app.jobs(parent=("parent", "unknown"))) == []
 
 
 def test_async_parent_gathers_its_children(site: Site, app: App) -> None:

@@ -7,6 +7,7 @@ form the *backlog*, after the handler's saved cursor. Each is represented by a `
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
@@ -287,14 +288,14 @@ def read_backlog(reader: Reader, handler: str, stream: str, limit: int, after: i
 
 
 def unrecorded_jobs(
-    reader: Reader, handler: str, stream: str, page_size: int = PAGE_RECORDS, after: int = 0
+    reader: Reader, handler: str, stream: str, page_size: int = PAGE_RECORDS, after: int = 0, through: float = math.inf
 ) -> Iterator[Row[JobRecord]]:
     """Yield a handler's jobs that have no record, in log order. Pages grow from `page_size` while they have none."""
     while True:
         page = read_backlog(reader, handler, stream, page_size, after)
-        jobs = [row for row in page.jobs if not row.position]
+        jobs = [row for row in page.jobs if not row.position and row.record.operation <= through]
         yield from jobs
-        if page.is_last:
+        if page.is_last or page.through >= through:
             return
         after = page.through
         if not jobs:
@@ -328,35 +329,6 @@ def children_of(reader: Reader, parent: bytes) -> Iterator[Row[JobRecord]]:
             if saved.stream == submission.stream
         ]
         yield from filter(None, find_jobs(reader, names))
-
-
-def labelled_jobs(reader: Reader, labels: records.Labels) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs that have all of some labels, in the order of their submission."""
-    prefixes = [keys.label_prefix(*label) for label in labels]
-    if len(prefixes) > 1:  # Start from a rare label if there is one.
-        prefixes.sort(key=lambda prefix: len(first_rows(reader, prefix, PAGE_RECORDS)))
-    rows = store.checked(store.scan_all(reader, prefixes[0]))
-    while page := [row.record for row in islice(rows, PAGE_RECORDS)]:
-        matches = [record for record in page if set(labels) <= set(record.labels)]
-        names = [JobName(record.handler, record.op_id, record.epoch, record.stream) for record in matches]
-        yield from filter(None, find_jobs(reader, names))
-
-
-def search_jobs(
-    reader: Reader, handler: str | None, statuses: Collection[JobStatus], labels: records.Labels, parent: JobName | None
-) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs that match all filters. See `App.jobs`."""
-    if parent is not None:
-        (row,) = find_jobs(reader, [parent])
-        candidates = children_of(reader, key_of(row.record)) if row else iter(())
-    elif labels:
-        candidates = labelled_jobs(reader, labels)
-    else:
-        candidates = list_jobs(reader, handler, statuses)
-    for row in candidates:
-        job = row.record
-        if handler in (None, job.handler) and job.status in statuses and set(labels) <= set(job.labels):
-            yield row
 
 
 def with_backlog(reader: Reader, streams: dict[str, str]) -> set[str]:
