@@ -408,7 +408,6 @@ class Admin:
             EffectInFlightError: The outcome is `NotPerformed`, but the effect may still be running.
             ValueError: `resend` is combined with an outcome other than `NotPerformed`.
         """
-        check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
         steps = resolution.resolve(self._ctx, key, outcome, position, f"{reason} (by {actor})", resend=resend)
         self._act("resend" if resend else "resolve", steps, actor, reason, key=key)
@@ -433,7 +432,6 @@ class Admin:
             resend: With `NotPerformed`, also test whether a worker could be asked to run the effect again.
             expected_position: The `EffectRecord.position` that you read. The test fails if the effect has changed.
         """
-        check_bool(resend, "resend")
         position = self._position_of(key, expected_position)
         self.journal._run(resolution.check_resolve(self._ctx, key, outcome, position, resend=resend))
 

@@ -18,7 +18,7 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading, tombstones
 from journal._core.log.hooks import Hooks
-from journal._core.validation import check_function, check_int, check_stream, is_coroutine_function
+from journal._core.validation import check_choice, check_function, check_int, check_stream, is_coroutine_function
 from journal._format import records
 from journal.values import Committed, Cursor
 from recovery import Intent, Settled
@@ -61,8 +61,7 @@ def recover(
             check_function(policy, name, ("intent", "record"), ctx.is_async)
         elif policy not in ANSWERS[name]:
             raise ValueError(f"{name} must be one of {', '.join(ANSWERS[name])} or a function, not {policy!r}")
-    if on_orphaned not in ("stop", "ignore"):
-        raise ValueError(f"on_orphaned must be 'stop' or 'ignore', not {on_orphaned!r}")
+    check_choice(on_orphaned, "on_orphaned", "stop", "ignore")
     if progress is not None:
         check_function(progress, "progress", ("cursor", "head"), ctx.is_async)
     pages = reading.operation_pages(ctx.store, hooks.schema, stream, cursor, limit)

@@ -55,6 +55,14 @@ def check_time(value: Any, name: str) -> int:
     return int(value)
 
 
+def check_choice(value: Any, option: str, *choices: str) -> Any:
+    """Return `value` if it is one of `choices`. Otherwise raise a `ValueError` that names the `option`."""
+    if value not in choices:
+        *others, last = map(repr, choices)
+        raise ValueError(f"{option} must be {', '.join(others)} or {last}, not {value!r}")
+    return value
+
+
 def check_bool(value: Any, name: str) -> None:
     """Check that a flag is a `bool`. A string such as "no" would count as true."""
     if not isinstance(value, bool):

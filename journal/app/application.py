@@ -22,7 +22,7 @@ from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.reports import search
 from journal._core.requests import Steps
-from journal._core.validation import check_bool, check_function, check_int, check_iterable, check_stream
+from journal._core.validation import check_bool, check_choice, check_function, check_int, check_iterable, check_stream
 from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._store import PAGE_RECORDS
@@ -31,7 +31,6 @@ from journal.app.decorators import Effect, EffectDefinition, StepDefinition
 from journal.app.handlers import Handler, Job, find_jobs, job_name, typed_info
 from journal.app.options import (
     Limit,
-    check_choice,
     check_debounce,
     check_periods,
     check_retry,

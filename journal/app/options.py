@@ -13,7 +13,7 @@ from cronsim import CronSim, CronSimError
 from journal._codec.keys import check_name
 from journal._core.jobs.model.declarations import Bounds, Debounce, ScheduleSpec
 from journal._core.removal.retention import Periods
-from journal._core.validation import check_bool, check_int, nanoseconds
+from journal._core.validation import check_bool, check_choice, check_int, nanoseconds
 from journal.app.signatures import NAME_BYTES_MAX, is_async
 from recovery.retry import Duration, Retry, to_seconds
 
@@ -82,14 +82,6 @@ def check_retry(retry: object) -> Retry:
     if not isinstance(retry, Retry):
         raise TypeError(f"retry must be a Retry, such as Retry(attempts=3), not {retry!r}")
     return retry
-
-
-def check_choice(value: Any, option: str, *choices: str) -> Any:
-    """Return `value` if it is one of `choices`. Otherwise raise a `ValueError` that names the `option`."""
-    if value not in choices:
-        *others, last = map(repr, choices)
-        raise ValueError(f"{option} must be {', '.join(others)} or {last}, not {value!r}")
-    return value
 
 
 def check_scope(scope: Any, key: Any) -> bool:

@@ -19,7 +19,7 @@ from journal._core.jobs.model import reading
 from journal._core.log import tombstones
 from journal._core.removal import needed
 from journal._core.requests import Acquire, Context, Log, Read, Steps
-from journal._core.validation import check_int, check_reason
+from journal._core.validation import check_bool, check_int, check_reason
 from journal._format.job_index import JOBS
 from journal._format.records import (
     ACCEPTED,
@@ -72,6 +72,7 @@ def _planner(
     ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool
 ) -> Callable[[], Steps[Decision]]:
     """Check the arguments of `resolve`, and return the function that applies its rule to the effect's current state."""
+    check_bool(resend, "resend")
     encoded_key = encode_key(key)
     check_int(expected_position, "expected_position")
     phase, fields = _event_fields(ctx, outcome)

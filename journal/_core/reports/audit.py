@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any
 
 import msgspec
@@ -49,16 +49,9 @@ def compare(source: Store, statements: Mapping[str, Statement], since: int, unti
 
 def _calls(reader: Reader, names: Mapping[str, Any]) -> Iterator[tuple[CallRecord, Row[EffectEntry] | None]]:
     """Yield one call and the state of each effect that has one of the names. The state is `None` after pruning."""
-
-    def distinct() -> Iterator[CallRecord]:
-        last = b""
-        for row in store.checked(store.scan_all(reader, keys.CALLERS)):
-            call = row.record
-            if call.kind == "effect" and call.name in names and call.key != last:
-                last = call.key
-                yield call
-
-    calls = distinct()
+    rows = store.checked(store.scan_all(reader, keys.CALLERS))
+    named = (row.record for row in rows if row.record.kind == "effect" and row.record.name in names)
+    calls = (next(same_effect) for _, same_effect in groupby(named, key=lambda call: call.key))
     while page := list(islice(calls, PAGE_RECORDS)):
         yield from zip(page, reading.read_effects(reader, [call.key for call in page]), strict=True)
 

@@ -22,7 +22,7 @@ from journal._core.jobs.model.reading import JobName, first_rows, observed_info
 from journal._core.jobs.queue.intake import check_labels
 from journal._core.log.streams import read_epoch
 from journal._core.reports.failures import GROUP_ID, group_of
-from journal._core.validation import check_int
+from journal._core.validation import check_choice, check_int
 from journal._format import job_index as keys
 from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord, JobStatus, Labels, TombstoneRecord
 from journal._store import PAGE_RECORDS, Reader, Row, Store, pack_u64, prefix_end, scan_valid, scan_valid_back
@@ -81,7 +81,9 @@ def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
     handler = optional("handler", partial(check_name, what="handler", max_bytes=STREAM_BYTES_MAX))
     error = optional("error", partial(check_name, what="error", max_bytes=REASON_BYTES_MAX))
     group = optional("group", _check_group)
-    statuses: Collection[JobStatus] = optional("status", _check_status) or STATUSES
+    statuses: Collection[JobStatus] = (
+        optional("status", lambda status: [check_choice(status, "status", *STATUSES)]) or STATUSES
+    )
     if error or group:
         statuses = [status for status in statuses if status in UNFINISHED]
     return Selection(
@@ -100,12 +102,6 @@ def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
 def check_id(op_id: object) -> str:
     """Return a valid ID of a job."""
     return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
-
-
-def _check_status(status: Any) -> list[JobStatus]:
-    if status not in STATUSES:
-        raise ValueError(f"status must be one of {', '.join(STATUSES)}, not {status!r}")
-    return [status]
 
 
 def _check_group(group: Any) -> str:

@@ -9,6 +9,7 @@ from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model.reading import find_handler
 from journal._core.jobs.model.states import combine
 from journal._core.requests import Context, Steps
+from journal._core.validation import check_choice
 from journal._format import job_index as keys
 from journal._format.records import EffectRow, PauseRecord
 from journal._store import Decision, Reader, Row, SpaceClass, Write
@@ -18,8 +19,7 @@ def set_paused(
     ctx: Context, kind: Any, name: str, *, is_paused: bool, actor: str, note: str, position: int | None = None
 ) -> Steps[bool]:
     """Pause or resume a handler or an effect, and return whether that changed anything. See `Admin.pause`."""
-    if kind not in ("handler", "effect"):
-        raise ValueError(f"kind must be 'handler' or 'effect', not {kind!r}")
+    check_choice(kind, "kind", "handler", "effect")
     record = PauseRecord(kind, name, ctx.now(), state="paused" if is_paused else "active", actor=actor, note=note)
 
     def decide(reader: Reader, _: object) -> Write:
