@@ -819,6 +819,7 @@ class App:
         filters: dict[str, Any] = {"handler": name, "status": status, "labels": labels, "parent": parent}
         if isinstance(parent, Job):
             filters["parent"] = job_name(self._opener, parent, "parent")
+        search.check_filters(filters)  # A mistake must not create the journal.
         store = self._opener.get().handle.store
         rows = search.matching(store, search.select(store, filters), oldest_first=True)
         functions = {name: each.function for name, each in self._registry.handlers.copy().items()}

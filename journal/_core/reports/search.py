@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from functools import partial
 from itertools import chain, groupby, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -28,9 +27,7 @@ from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord,
 from journal._store import PAGE_RECORDS, Reader, Row, Store, pack_u64, prefix_end, scan_valid, scan_valid_back
 from journal._support.sizes import OP_ID_BYTES_MAX, REASON_BYTES_MAX, STREAM_BYTES_MAX
 from journal.values import JobInfo
-from journal.values.admin import JobFilter, JobPage
-
-T = TypeVar("T")
+from journal.values.admin import JobPage
 
 EXAMINED_JOBS_MAX: Final = 5_000
 """A page ends after this many jobs were read, even if few of them match, so that no combination of filters is slow."""
@@ -70,33 +67,40 @@ class Selection(msgspec.Struct, frozen=True):
 
 
 def select(reader: Reader, filters: Mapping[str, Any]) -> Selection:
-    """Check the filters. Raise `TypeError` or `ValueError` for a bad one, or `JobNotFoundError` for an unknown parent."""
-    given = {name: value for name, value in filters.items() if value is not None}
-    for name in filters.keys() - JobFilter.__annotations__.keys():
-        raise TypeError(f"unknown filter {name!r}; use one of: {', '.join(JobFilter.__annotations__)}")
-
-    def optional(name: str, check: Callable[[Any], T]) -> T | None:
-        return check(given[name]) if name in given else None
-
-    handler = optional("handler", partial(check_name, what="handler", max_bytes=STREAM_BYTES_MAX))
-    error = optional("error", partial(check_name, what="error", max_bytes=REASON_BYTES_MAX))
-    group = optional("group", _check_group)
-    statuses: Collection[JobStatus] = (
-        optional("status", lambda status: [check_choice(status, "status", *STATUSES)]) or STATUSES
-    )
-    if error or group:
+    """Act like `check_filters`, and then look up the handler and the parent. Raise an error if one is unknown."""
+    given = check_filters(filters)
+    handler, parent = given.get("handler"), given.get("parent")
+    statuses = [status for status in STATUSES if status == given.get("status", status)]
+    if "error" in given or "group" in given:
         statuses = [status for status in statuses if status in UNFINISHED]
     return Selection(
         handler=handler,
         handlers={handler: reading.find_handler(reader, handler)} if handler else reading.read_handlers(reader),
         statuses=statuses,
-        op_id=optional("id", check_id),
-        prefix=optional("prefix", partial(check_name, what="prefix", max_bytes=OP_ID_BYTES_MAX)),
-        labels=check_labels(given.get("labels", {})),
-        error=error and error.casefold(),
-        group=group,
-        parent=optional("parent", partial(_find_parent, reader)),
+        op_id=given.get("id"),
+        prefix=given.get("prefix"),
+        labels=given.get("labels", ()),
+        error=given.get("error"),
+        group=given.get("group"),
+        parent=parent and keys.key_of(reading.find_job(reader, parent).record),
     )
+
+
+def check_filters(filters: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the filters that are not `None`, normalized. Raise `TypeError` or `ValueError` if one is malformed."""
+    checks: dict[str, Callable[[Any], Any]] = {
+        "handler": lambda handler: check_name(handler, "handler", STREAM_BYTES_MAX),
+        "status": lambda status: check_choice(status, "status", *STATUSES),
+        "id": check_id,
+        "prefix": lambda prefix: check_name(prefix, "prefix", OP_ID_BYTES_MAX),
+        "labels": check_labels,
+        "error": lambda error: check_name(error, "error", REASON_BYTES_MAX).casefold(),
+        "group": _check_group,
+        "parent": _check_parent,
+    }
+    for name in filters.keys() - checks.keys():
+        raise TypeError(f"unknown filter {name!r}; use one of: {', '.join(checks)}")
+    return {name: checks[name](value) for name, value in filters.items() if value is not None}
 
 
 def check_id(op_id: object) -> str:
@@ -110,13 +114,13 @@ def _check_group(group: Any) -> str:
     return group
 
 
-def _find_parent(reader: Reader, parent: Any) -> bytes:
+def _check_parent(parent: Any) -> JobName:
     match parent:
+        case JobName():
+            return parent
         case (handler, op_id):
-            parent = JobName(check_name(handler, "the parent's handler", STREAM_BYTES_MAX), check_id(op_id))
-    if not isinstance(parent, JobName):
-        raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
-    return keys.key_of(reading.find_job(reader, parent).record)
+            return JobName(check_name(handler, "the parent's handler", STREAM_BYTES_MAX), check_id(op_id))
+    raise TypeError(f"parent must be a pair (handler, id), not {parent!r}")
 
 
 def job_page(reader: Store, selection: Selection, after: Any, limit: Any) -> JobPage:
