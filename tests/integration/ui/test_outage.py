@@ -68,7 +68,7 @@ def test_operator_recovers_parked_invoices_and_each_is_charged_once(page: Page, 
         page.get_by_role("searchbox").fill("cus_7")
         page.get_by_role("searchbox").press("Enter")
         found = page.locator("section", has_text="Jobs with the label").locator(".row strong")
-        expect(found).to_have_text(["in-14", "in-15"])
+        expect(found).to_have_text(["in-15", "in-14"])
         found.get_by_role("link", name="in-14").click()
         expect(page.locator("#details")).to_contain_text("nightly")
 
