@@ -17,6 +17,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import TRANSITIONS
 from journal._core.reports import search
 from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_choice
 from journal._format.records import JobRecord
 from journal._store import Reader, Row
 from journal.values.admin import Applied, JobFilter, Preview
@@ -39,8 +40,7 @@ def preview(reader: Reader, action: Any, filters: JobFilter) -> Preview:
 
 
 def _eligible(reader: Reader, action: Any, filters: JobFilter) -> Iterator[Row[JobRecord]]:
-    if action not in ("retry", "cancel"):
-        raise ValueError(f"action must be 'retry' or 'cancel', not {action!r}")
+    check_choice(action, "action", "retry", "cancel")
     selection = search.select(reader, filters)
     statuses = [status for status in selection.statuses if status in TRANSITIONS[action]]
     return search.matching(reader, msgspec.structs.replace(selection, statuses=statuses))
