@@ -6,6 +6,7 @@ pickled. Invalid arguments raise `TypeError` or `ValueError` instead.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any, Final
 from uuid import UUID
@@ -75,18 +76,23 @@ class JournalError(Exception):
     Invalid arguments raise `TypeError` or `ValueError` instead.
     """
 
+    def __post_init__(self) -> None:
+        # A subclass with attributes is a dataclass. `pickle` and `copy` pass `args` back to its constructor.
+        declared = fields(self)  # type: ignore[arg-type]
+        self.args = tuple(getattr(self, field.name) for field in declared)
+
     def __repr__(self) -> str:
         # The default shows `args`, which can include a record and its proof.
         return f"{type(self).__name__}({str(self)!r})"
 
 
+@dataclass(eq=False, repr=False)
 class _OperationError(JournalError):
-    def __init__(self, stream: str, op_id: str, *args: object) -> None:
-        super().__init__(stream, op_id, *args)
-        self.stream = stream
-        self.op_id = op_id
+    stream: str
+    op_id: str
 
 
+@dataclass(eq=False, repr=False)
 class IdentityConflictError(_OperationError):
     """Raised when `submit` or `append` is called with an ID that was already used for a different value or actor.
 
@@ -99,9 +105,7 @@ class IdentityConflictError(_OperationError):
         position: The number of the journal record that first used the ID, or 0 if both uses are in the same call.
     """
 
-    def __init__(self, stream: str, op_id: str, position: int) -> None:
-        super().__init__(stream, op_id, position)
-        self.position = position
+    position: int
 
     def __str__(self) -> str:
         first = f"was committed at position {self.position}" if self.position else "appears earlier in the same call"
@@ -111,6 +115,7 @@ class IdentityConflictError(_OperationError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class SequenceConflictError(JournalError):
     """Raised by `Journal.append(..., expected=n)` if the last event in the stream is not number `n`.
 
@@ -118,11 +123,9 @@ class SequenceConflictError(JournalError):
     stream again and retry. The attribute `sequence` is the actual number of its last event.
     """
 
-    def __init__(self, stream: str, sequence: int, expected: int) -> None:
-        super().__init__(stream, sequence, expected)
-        self.stream = stream
-        self.sequence = sequence
-        self.expected = expected
+    stream: str
+    sequence: int
+    expected: int
 
     def __str__(self) -> str:
         return (
@@ -130,6 +133,7 @@ class SequenceConflictError(JournalError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class InvalidOperationError(_OperationError):
     """Raised when a value that you submit or append is invalid, or when a stored one can no longer be read.
 
@@ -145,13 +149,9 @@ class InvalidOperationError(_OperationError):
         reason: What is wrong with the value.
     """
 
-    def __init__(
-        self, stream: str, op_id: str, reason: str, position: int | None = None, was_read: bool = False
-    ) -> None:
-        super().__init__(stream, op_id, reason, position, was_read)
-        self.reason = reason
-        self.position = position
-        self.was_read = was_read
+    reason: str
+    position: int | None = None
+    was_read: bool = False
 
     def __str__(self) -> str:
         if not self.op_id:
@@ -167,6 +167,7 @@ class InvalidOperationError(_OperationError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class OperationRefusedError(_OperationError):
     """Raised when the journal refuses to store an event or a job. Nothing was written.
 
@@ -177,10 +178,8 @@ class OperationRefusedError(_OperationError):
     - A job was submitted in your own transaction with `connection=`, and failed the journal's checks after the commit.
     """
 
-    def __init__(self, stream: str, op_id: str, actor: str, reason: str) -> None:
-        super().__init__(stream, op_id, actor, reason)
-        self.actor = actor
-        self.reason = reason
+    actor: str
+    reason: str
 
     def __str__(self) -> str:
         return (
@@ -189,6 +188,7 @@ class OperationRefusedError(_OperationError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class InvalidCursorError(JournalError):
     """Raised when you ask to read or recover from a point that does not exist in the journal.
 
@@ -196,15 +196,14 @@ class InvalidCursorError(JournalError):
     number of the last record. The attribute `cursor` is the value that you passed, and `head` is that last number.
     """
 
-    def __init__(self, cursor: int, head: int) -> None:
-        super().__init__(cursor, head)
-        self.cursor = cursor
-        self.head = head
+    cursor: int
+    head: int
 
     def __str__(self) -> str:
         return f"cursor {self.cursor} is out of range; use a cursor from 0 to {self.head}, the head of the log"
 
 
+@dataclass(eq=False, repr=False)
 class CompactedCursorError(JournalError):
     """Raised when you ask to read old events that `Journal.compact` has deleted.
 
@@ -214,11 +213,9 @@ class CompactedCursorError(JournalError):
         stream: The stream (named list of events) that you read, or `None` if you read all streams.
     """
 
-    def __init__(self, cursor: int, floor: int, stream: str | None = None) -> None:
-        super().__init__(cursor, floor, stream)
-        self.cursor = cursor
-        self.floor = floor
-        self.stream = stream
+    cursor: int
+    floor: int
+    stream: str | None = None
 
     def __str__(self) -> str:
         if self.stream is not None:
@@ -232,6 +229,7 @@ class CompactedCursorError(JournalError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class InvalidCompactionError(JournalError):
     """Raised when `Journal.compact`, `Journal.reset` or `Admin.erase` would delete an event that is still needed.
 
@@ -244,21 +242,18 @@ class InvalidCompactionError(JournalError):
         key: If an effect still needs the event, that effect's key.
     """
 
-    def __init__(self, stream: str, reason: str, cursor: str | None = None, key: Key | None = None) -> None:
-        super().__init__(stream, reason, cursor, key)
-        self.stream = stream
-        self.reason = reason
-        self.cursor = cursor
-        self.key = key
+    stream: str
+    reason: str
+    cursor: str | None = None
+    key: Key | None = None
 
     def __str__(self) -> str:
         return f"cannot drop operations of stream {self.stream!r}: {self.reason}"
 
 
+@dataclass(eq=False, repr=False)
 class _EffectError(JournalError):
-    def __init__(self, key: Key, *args: object) -> None:
-        super().__init__(key, *args)
-        self.key = key
+    key: Key
 
 
 _UNKNOWN: Final = "the effect may or may not have happened"
@@ -291,6 +286,7 @@ _UNRESOLVED: Final = {
 """The explanation and the next step for each reason. `None` means that the next step is another call."""
 
 
+@dataclass(eq=False, repr=False)
 class EffectUnresolvedError(_EffectError):
     """Raised when you call an effect, and the journal does not know yet whether it happened.
 
@@ -315,21 +311,11 @@ class EffectUnresolvedError(_EffectError):
             would have arrived, so a lookup that finds nothing can be trusted.
     """
 
-    def __init__(
-        self,
-        key: Key,
-        reason: str,
-        record: Any = None,
-        error: str | None = None,
-        advice: str | None = None,
-        retry_at: int | None = None,
-    ) -> None:
-        super().__init__(key, reason, record, error, advice, retry_at)
-        self.reason = reason
-        self.record = record
-        self.error = error
-        self.advice = advice
-        self.retry_at = retry_at
+    reason: str
+    record: Any = None
+    error: str | None = None
+    advice: str | None = None
+    retry_at: int | None = None
 
     def __str__(self) -> str:
         summary = f"effect {self.key!r} is unresolved ({self.reason})"
@@ -343,6 +329,7 @@ class EffectUnresolvedError(_EffectError):
         return f"{summary}: {explanation}{cause}; {next_step}"
 
 
+@dataclass(eq=False, repr=False)
 class EffectFailedError(_EffectError):
     """Raised when an effect or step has failed, for example because a card was declined.
 
@@ -362,14 +349,10 @@ class EffectFailedError(_EffectError):
             the success with `resolve` and `Accepted`, or the next call repeats the effect.
     """
 
-    def __init__(
-        self, key: Key, reason: str, record: Any = None, has_happened: bool = False, is_final: bool = False
-    ) -> None:
-        super().__init__(key, reason, record, has_happened, is_final)
-        self.is_final = is_final
-        self.reason = reason
-        self.record = record
-        self.has_happened = has_happened
+    reason: str
+    record: Any = None
+    has_happened: bool = False
+    is_final: bool = False
 
     @property
     def error_type(self) -> str | None:
@@ -395,6 +378,7 @@ def _is_idempotent(record: object) -> bool:
     return getattr(record, "guarantee", None) == "idempotent"
 
 
+@dataclass(eq=False, repr=False)
 class EffectConflictError(_EffectError):
     """Raised when an effect's key is reused for a different call, usually one with other arguments.
 
@@ -405,15 +389,14 @@ class EffectConflictError(_EffectError):
     read it. The attribute `reason` describes the conflict.
     """
 
-    def __init__(self, key: Key, reason: str, record: Any = None) -> None:
-        super().__init__(key, reason, record)
-        self.reason = reason
-        self.record = record
+    reason: str
+    record: Any = None
 
     def __str__(self) -> str:
         return f"effect {self.key!r}: {self.reason}"
 
 
+@dataclass(eq=False, repr=False)
 class EffectPrunedError(_EffectError):
     """Raised when you call or look up an effect or step that has already run, but whose result has been deleted.
 
@@ -421,9 +404,7 @@ class EffectPrunedError(_EffectError):
     `retention` option, by `Admin.erase` and by `Journal.prune_effects`.
     """
 
-    def __init__(self, key: Key, position: int) -> None:
-        super().__init__(key, position)
-        self.position = position
+    position: int
 
     def __str__(self) -> str:
         return (
@@ -432,6 +413,7 @@ class EffectPrunedError(_EffectError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class EffectInFlightError(_EffectError):
     """Raised when you call, resolve or clear an effect that is still running in this or another process.
 
@@ -444,14 +426,10 @@ class EffectInFlightError(_EffectError):
             has ended, pass this value to the command `journal owners retire`.
     """
 
-    def __init__(
-        self, key: Key, pid: int, record: Any = None, host: str | None = None, silent_owner: str | None = None
-    ) -> None:
-        super().__init__(key, pid, record, host, silent_owner)
-        self.host = host
-        self.pid = pid
-        self.record = record
-        self.silent_owner = silent_owner
+    pid: int
+    record: Any = None
+    host: str | None = None
+    silent_owner: str | None = None
 
     def __str__(self) -> str:
         process = f"process {self.pid} on {self.host}" if self.host else f"process {self.pid}"
@@ -466,6 +444,7 @@ class EffectInFlightError(_EffectError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class EffectUncertainError(_EffectError):
     """Raised by an `@app.effect` function if it is unknown whether the effect happened. It is not repeated.
 
@@ -474,15 +453,14 @@ class EffectUncertainError(_EffectError):
     `EffectRecord`.
     """
 
-    def __init__(self, key: Key, record: Any = None) -> None:
-        super().__init__(key, record)
-        self.record = record
+    record: Any = None
 
     def __str__(self) -> str:
         cause = f" after {self.record.error}" if self.record and self.record.error else ""
         return f"effect {self.key!r} is uncertain{cause}: {'; '.join(map(str, _UNRESOLVED['uncertain']))}"
 
 
+@dataclass(eq=False, repr=False)
 class LimitExceededError(JournalError):
     """Raised when an effect or step is called outside a job, and is not allowed to start in time.
 
@@ -495,10 +473,8 @@ class LimitExceededError(JournalError):
         retry_at: When there may be room, in nanoseconds since the Unix epoch, or `None` if that is unknown.
     """
 
-    def __init__(self, name: str, retry_at: int | None = None) -> None:
-        super().__init__(name, retry_at)
-        self.name = name
-        self.retry_at = retry_at
+    name: str
+    retry_at: int | None = None
 
     def __str__(self) -> str:
         return (
@@ -507,15 +483,14 @@ class LimitExceededError(JournalError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class WaitTimeoutError(JournalError):
     """Raised in a handler by `app.wait_for(name, timeout=...)` if no value is delivered in time.
 
     Catch it, or pass `default=` to `wait_for`. Otherwise the job is parked.
     """
 
-    def __init__(self, name: str) -> None:
-        super().__init__(name)
-        self.name = name
+    name: str
 
     def __str__(self) -> str:
         return f"event {self.name!r} was not delivered in time; catch this error or pass default= to continue"
@@ -579,6 +554,7 @@ class JobCancelledError(_JobError):
         return f"job {self.id!r} of handler {self.handler!r} was cancelled{f': {self.reason}' if self.reason else ''}"
 
 
+@dataclass(eq=False, repr=False)
 class CorruptRecordError(JournalError):
     """Raised when a record in the journal is damaged and cannot be read.
 
@@ -595,20 +571,11 @@ class CorruptRecordError(JournalError):
         advice: The next step if old events were deleted, and otherwise `None`.
     """
 
-    def __init__(
-        self,
-        position: int | None,
-        reason: str,
-        key: Key | None = None,
-        stream: str | None = None,
-        advice: str | None = None,
-    ) -> None:
-        super().__init__(position, reason, key, stream, advice)
-        self.position = position
-        self.reason = reason
-        self.key = key
-        self.stream = stream
-        self.advice = advice
+    position: int | None
+    reason: str
+    key: Key | None = None
+    stream: str | None = None
+    advice: str | None = None
 
     def __str__(self) -> str:
         if self.advice is not None:
@@ -621,35 +588,37 @@ class CorruptRecordError(JournalError):
         return f"{record} is corrupt: {self.reason}; run verify and restore from a backup"
 
 
+@dataclass(eq=False, repr=False)
 class _HandleError(JournalError):
-    def __init__(self, path: str, *args: object) -> None:
-        self.path = mask_credentials(path) if "://" in path else path
-        super().__init__(self.path, *args)
+    path: str
+
+    def __post_init__(self) -> None:
+        if "://" in self.path:
+            self.path = mask_credentials(self.path)
+        super().__post_init__()
 
 
+@dataclass(eq=False, repr=False)
 class JournalFullError(_HandleError):
     """Raised when a write fails because the disk is full or the journal has reached its `max_size` option.
 
     Nothing was written, and the journal stays readable. Free some space and retry.
     """
 
-    def __init__(self, path: str, reason: str) -> None:
-        super().__init__(path, reason)
-        self.reason = reason
+    reason: str
 
     def __str__(self) -> str:
         return f"journal {self.path!r} is full: {self.reason}; nothing was written; free some space and retry"
 
 
+@dataclass(eq=False, repr=False)
 class JournalLockedError(_HandleError):
     """Raised when you open a local journal that this process already has open.
 
     Share the existing `Journal` object, or close it first. Other processes can open the journal at the same time.
     """
 
-    def __init__(self, path: str, pid: int) -> None:
-        super().__init__(path, pid)
-        self.pid = pid
+    pid: int
 
     def __str__(self) -> str:
         return (
@@ -657,26 +626,24 @@ class JournalLockedError(_HandleError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class JournalClosedError(_HandleError):
     """Raised when a journal is used after it was closed."""
 
-    def __init__(self, path: str, reason: str = "it was closed") -> None:
-        super().__init__(path, reason)
-        self.reason = reason
+    reason: str = "it was closed"
 
     def __str__(self) -> str:
         return f"cannot use this handle of journal {self.path!r}: {self.reason}; open the journal again"
 
 
+@dataclass(eq=False, repr=False)
 class JournalForkedError(_HandleError):
     """Raised when a forked child process uses a `Journal` object that its parent opened.
 
     Open the journal again in the child. The attribute `pid` is the parent's process ID.
     """
 
-    def __init__(self, path: str, pid: int) -> None:
-        super().__init__(path, pid)
-        self.pid = pid
+    pid: int
 
     def __str__(self) -> str:
         return f"journal {self.path!r} was opened by process {self.pid} before a fork; open it again in this process"
@@ -689,23 +656,16 @@ class JournalReadonlyError(_HandleError):
         return f"journal {self.path!r} is open read-only; open it without readonly=True to write"
 
 
+@dataclass(eq=False, repr=False)
 class JournalBusyError(_HandleError):
     """Raised when a call cannot proceed because another process holds a lock on the journal.
 
     Nothing was written, so you can retry. The attribute `pid` is the ID of that process, or `None` if it is unknown.
     """
 
-    def __init__(
-        self,
-        path: str,
-        pid: int | None,
-        reason: str = "the writer lock is held",
-        advice: str = "check for a suspended process, then retry",
-    ) -> None:
-        super().__init__(path, pid, reason, advice)
-        self.pid = pid
-        self.reason = reason
-        self.advice = advice
+    pid: int | None
+    reason: str = "the writer lock is held"
+    advice: str = "check for a suspended process, then retry"
 
     def __str__(self) -> str:
         holder = "" if self.pid is None else f" by process {self.pid}"
@@ -720,7 +680,8 @@ class UnsupportedFormatError(_HandleError):
     """
 
     def __init__(self, path: str, found: int | str, supported: int | str, *, advice: str = "") -> None:
-        super().__init__(path, found, supported)
+        super().__init__(path)
+        self.args = (self.path, found, supported)
         self._advice = advice
         self.found = found
         self.supported = supported
@@ -735,12 +696,11 @@ class UnsupportedFormatError(_HandleError):
         return f"cannot open {self.path!r}: expected a journal of format {self.supported}, found {found}; {advice}"
 
 
+@dataclass(eq=False, repr=False)
 class UnsupportedFilesystemError(_HandleError):
     """Raised when the path is on a network file system, where file locks are unreliable."""
 
-    def __init__(self, path: str, filesystem: str) -> None:
-        super().__init__(path, filesystem)
-        self.filesystem = filesystem
+    filesystem: str
 
     def __str__(self) -> str:
         return (
@@ -749,15 +709,14 @@ class UnsupportedFilesystemError(_HandleError):
         )
 
 
+@dataclass(eq=False, repr=False)
 class CommitFailedError(_HandleError):
     """Raised when a write to the journal fails with a storage error, such as an I/O error of the disk.
 
     No part of the write is recorded. Check the disk, and open the journal again.
     """
 
-    def __init__(self, path: str, reason: str) -> None:
-        super().__init__(path, reason)
-        self.reason = reason
+    reason: str
 
     def __str__(self) -> str:
         return f"cannot commit to journal {self.path!r}: {self.reason}; check the disk and open the journal again"
@@ -766,6 +725,7 @@ class CommitFailedError(_HandleError):
 _CHECK_THE_SERVER: Final = "check the server, then retry"
 
 
+@dataclass(eq=False, repr=False)
 class JournalUnavailableError(_HandleError):
     """Raised when the PostgreSQL server cannot be reached or used. The journal reconnects on its next call.
 
@@ -775,13 +735,9 @@ class JournalUnavailableError(_HandleError):
     It is also raised if you open a journal that `journal move` has moved elsewhere, or has not finished moving here.
     """
 
-    def __init__(
-        self, path: str, reason: str, may_have_committed: bool = False, advice: str = _CHECK_THE_SERVER
-    ) -> None:
-        super().__init__(path, reason, may_have_committed, advice)
-        self.reason = reason
-        self.may_have_committed = may_have_committed
-        self.advice = advice
+    reason: str
+    may_have_committed: bool = False
+    advice: str = _CHECK_THE_SERVER
 
     @property
     def is_temporary(self) -> bool:
