@@ -118,16 +118,14 @@ class Walker(abc.ABC):
                         break
                 operation = planned.popleft()
                 position = operation.committed.position
-                if self._is_concurrent:
-                    window.start(position)
+                window.start(position)
                 if not operation.is_settled:
                     if self._is_concurrent:
                         yield from self.spawn(self._run(operation), operation)
                         continue
                     yield from self._run(operation)
                 window.end(position, operation.outcomes, operation.is_settled)
-                if self._progress is not None:
-                    yield from self._report(position)
+                yield from self._report(position)
             while window.running:
                 yield from self._join_one()
         except BaseException as interrupt:
@@ -183,20 +181,16 @@ class Walker(abc.ABC):
         self._plans_ahead = operations[-1].iterator is None
         yield from self.prefetch(operations)
         for operation in operations:
-            if operation.iterator is None and not operation.unfinished:
-                for effect in operation.effects:
-                    if not effect.is_accepted:
-                        break
-                else:
-                    operation.outcomes += ("reused",) * len(operation.effects)
-                    operation.is_settled = True
+            if operation.iterator is not None or operation.unfinished:
+                continue
+            if all(effect.is_accepted for effect in operation.effects):
+                operation.outcomes += ("reused",) * len(operation.effects)
+                operation.is_settled = True
         self._planned += operations
         return failure
 
     def _plan(self, committed: Any, intents: Any) -> Operation:
-        if type(intents) is list or isinstance(intents, Sequence):
-            if len(intents) == 1 and type(intent := intents[0]) is Intent:
-                return Operation(committed, [PlannedEffect(intent, self.prepare(intent, committed.position))])
+        if isinstance(intents, Sequence):
             operation = Operation(committed)
             seen: dict[bytes, Any] = {}
             for intent in intents:
@@ -253,8 +247,7 @@ class Walker(abc.ABC):
             if effect.is_accepted:
                 operation.outcomes.append("reused")
                 continue
-            if self.window.halts:
-                self.check_halted(operation.committed.position)
+            self.check_halted(operation.committed.position)
             status = following = None
             if self._always_retries and not is_lazy:
                 following = yield from self._next_to_start(effects, index)
@@ -342,7 +335,7 @@ class Walker(abc.ABC):
 
     def check_halted(self, position: int) -> None:
         """Raise `HaltedError` if the operation at a position may start no more effects."""
-        if self.window.halts and self.window.is_halted(position):
+        if self.window.is_halted(position):
             raise HaltedError
 
     @abc.abstractmethod

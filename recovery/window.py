@@ -33,7 +33,7 @@ class Window:
         return self.running == self._concurrency or len(self._started) >= self._concurrency * OPERATIONS_PER_WORKER
 
     def start(self, position: int) -> None:
-        """Add the next operation. Call this only if the concurrency is greater than 1."""
+        """Add the next operation."""
         self._started.append(position)
         self.running += 1
 
@@ -41,9 +41,6 @@ class Window:
         """Count the outcomes of an operation that has ended, and advance the cursor if possible."""
         for outcome in outcomes:
             self._counts[outcome] += 1
-        if self._concurrency == 1:
-            self.cursor = position if is_settled else self.cursor
-            return
         self.running -= 1
         if is_settled:
             self._settled.add(position)
@@ -57,7 +54,7 @@ class Window:
 
     def is_halted(self, position: int) -> bool:
         """Return whether an operation may start no more effects."""
-        return bool(self.halts) and any(halt < position for halt, _ in self.halts)
+        return any(halt < position for halt, _ in self.halts)
 
     def result(self) -> Settled:
         """Return the result once no operation is running, or raise the first error."""
