@@ -27,6 +27,7 @@ from journal._core import recover
 from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
+from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
 from journal._core.removal import compaction, pruning
 from journal._core.reports import log_entries
@@ -45,7 +46,6 @@ from recovery.retry import Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
-_Check = Callable[[Reader], object]
 
 
 def _with_parameters_of(source: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
@@ -281,7 +281,7 @@ class AsyncJournal(JournalBase):
         This is the async form of `Journal.read`, which has the details. It checks `after` when the iteration starts.
         """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
+        return self._iterate(pages, partial(check_cursor, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> AsyncIterator[values.Committed]:
         """Yield the stored events (operations), and then wait for new ones from any process, like `tail -f`.
@@ -307,7 +307,7 @@ class AsyncJournal(JournalBase):
         This is the async form of `Journal.log`, which has the details. It checks `after` when the iteration starts.
         """
         pages = log_entries.log_pages(self._store, after, limit)
-        return self._iterate(pages, partial(log_reading.check_position, cursor=after))
+        return self._iterate(pages, partial(check_in_log, cursor=after))
 
     async def load(self, stream: str) -> values.Loaded[Any]:
         """Return the current state of a stream (a named list of events), such as an account's balance.
@@ -866,7 +866,7 @@ class AsyncJournal(JournalBase):
         self._handle.check()
         return self._handle.read_async(function, is_long=True)
 
-    def _iterate(self, pages: Iterator[list[T]], check: _Check | None = None) -> AsyncIterator[T]:
+    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] | None = None) -> AsyncIterator[T]:
         self._handle.check()
 
         async def items() -> AsyncIterator[T]:
@@ -880,7 +880,7 @@ class AsyncJournal(JournalBase):
 
     async def _follow(self, stream: str | None, after: int) -> AsyncIterator[values.Committed]:
         with self._handle.until_closed():
-            await self._read(partial(log_reading.check_readable, stream=stream, cursor=after))
+            await self._read(partial(check_cursor, stream=stream, cursor=after))
             while True:
                 page = await self._run(log_reading.next_operations(self._ctx, self._handle.hooks, stream, after))
                 for committed in page:

@@ -23,6 +23,7 @@ from journal._core.effects import reading as effect_reading, steps
 from journal._core.effects.protocol import new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.hooks import Reducer
+from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
 from journal._core.removal import compaction, pruning
 from journal._core.reports import log_entries
@@ -320,7 +321,7 @@ class Journal(JournalBase):
             CorruptRecordError: The next operation is corrupt.
         """
         pages = log_reading.operation_pages(self._store, self._handle.hooks.schema, stream, after, limit)
-        return self._iterate(pages, partial(log_reading.check_readable, stream=stream, cursor=after))
+        return self._iterate(pages, partial(check_cursor, stream=stream, cursor=after))
 
     def follow(self, stream: str | None = None, *, after: int) -> Iterator[values.Committed]:
         """Yield the stored events (operations), and then wait for new ones from any process, like `tail -f`.
@@ -333,7 +334,7 @@ class Journal(JournalBase):
         `follow` again to continue.
         """
         stream, after = log_reading.check_range(stream, after)
-        self._read(log_reading.check_readable, stream, after)
+        self._read(check_cursor, stream, after)
         return self._follow(stream, after)
 
     def log(self, *, after: int = 0, limit: int | None = None) -> Iterator[values.LogEntry]:
@@ -347,7 +348,7 @@ class Journal(JournalBase):
             InvalidCursorError: `after` is negative or beyond the last record.
         """
         pages = log_entries.log_pages(self._store, after, limit)
-        return self._iterate(pages, partial(log_reading.check_position, cursor=after))
+        return self._iterate(pages, partial(check_in_log, cursor=after))
 
     def load(self, stream: str) -> values.Loaded[Any]:
         """Return the current state of a stream (a named list of events), such as an account's balance.

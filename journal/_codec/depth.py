@@ -20,8 +20,6 @@ from journal._support.sizes import VALUE_DEPTH_MAX
 TOO_DEEP: Final = f"value is nested deeper than {VALUE_DEPTH_MAX} levels"
 
 _LEAVES: Final = SCALARS | {msgspec.UnsetType}
-_SHALLOW_BYTES_MAX: Final = VALUE_DEPTH_MAX
-"""JSON of this length cannot exceed the depth limit."""
 _NOT_STRUCTURE: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 _DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
@@ -61,8 +59,6 @@ def is_shallow(value: Any) -> bool:
 
 def check_json_depth(data: bytes) -> None:
     """Raise `ValueRejectedError` if JSON text is nested too deeply. The text need not be valid."""
-    if len(data) <= _SHALLOW_BYTES_MAX:
-        return
     marks = data.translate(None, _NOT_STRUCTURE)
     if marks.count(b"[") + marks.count(b"{") <= VALUE_DEPTH_MAX:
         return

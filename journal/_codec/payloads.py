@@ -195,8 +195,6 @@ class TypeCodec:
                     left, right = (getter(value), getter(decoded)) if getter else ((value,), (decoded,))
                     if self._can_marshal:
                         is_identical = marshal.dumps(left, _MARSHAL_VERSION) == marshal.dumps(right, _MARSHAL_VERSION)
-                    elif codec_types.SCALARS.issuperset(classes := [*map(type, left)]):
-                        is_identical = left == right and classes == [*map(type, right)]
                     else:
                         is_identical = are_identical([*left], [*right])
             except Exception:  # noqa: BLE001, S110 - the general path reports the problem

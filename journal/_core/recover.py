@@ -18,6 +18,7 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading, tombstones
 from journal._core.log.hooks import Hooks
+from journal._core.log.streams import check_cursor
 from journal._core.validation import check_choice, check_function, check_int, check_stream, is_coroutine_function
 from journal._format import records
 from journal.values import Committed, Cursor
@@ -95,9 +96,7 @@ class _Recovery(Walker):
         self._passed: set[bytes] = set()
 
     def begin(self) -> requests.Steps[None]:
-        self._head = yield requests.Read(
-            partial(reading.check_readable, stream=self._stream, cursor=self.window.cursor)
-        )
+        self._head = yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor))
 
     def finish(self, settled: Settled) -> requests.Steps[None]:
         fields = {"cursor": int(settled), **vars(settled)}

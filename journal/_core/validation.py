@@ -41,6 +41,13 @@ def check_int(value: Any, name: str, minimum: int | None = None) -> int:
     return int(value)
 
 
+def check_int64(value: Any, name: str, minimum: int) -> int:
+    """Act like `check_int`, for a number that has to fit in a record."""
+    if check_int(value, name, minimum) >= 1 << 63:
+        raise ValueError(f"{name} must be less than 2**63, not {value}")
+    return int(value)
+
+
 def check_limit(limit: Any) -> float:
     """Return a valid `limit`, or infinity for `None`."""
     return math.inf if limit is None else check_int(limit, "limit", 1)

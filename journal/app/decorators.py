@@ -272,7 +272,6 @@ class EffectDefinition(StepDefinition):
             self._window = to_seconds(idempotent, "idempotent", allow_zero=False)
         self._lookup: Any = None
         self._lookup_names: list[str] = []
-        self._is_lookup_async = False
         self.audit: Callable[..., Any] | None = None
 
     def wrap(self, opener: SessionOpener) -> Any:
@@ -288,7 +287,7 @@ class EffectDefinition(StepDefinition):
             raise TypeError(f"effect {self.function.name!r} is a plain function, so its reconcile must be one too")
         if self._lookup is not None:
             raise ValueError(f"effect {self.function.name!r} already has a reconcile function; remove one of them")
-        self._lookup, self._lookup_names, self._is_lookup_async = lookup, names, is_async(lookup)
+        self._lookup, self._lookup_names = lookup, names
         self.has_lookup = True
         registry.version += 1
         return lookup
@@ -403,7 +402,7 @@ class EffectDefinition(StepDefinition):
 
         reconcile = None
         if self._lookup is not None:
-            reconcile = look_up_async if self._is_lookup_async else look_up
+            reconcile = look_up_async if is_async(self._lookup) else look_up
         intent = Intent(
             key=key,
             run=self._body(key, run),

@@ -13,7 +13,7 @@ from cronsim import CronSim, CronSimError
 from journal._codec.keys import check_name
 from journal._core.jobs.model.declarations import Bounds, Debounce, ScheduleSpec
 from journal._core.removal.retention import Periods
-from journal._core.validation import check_bool, check_choice, check_int, nanoseconds
+from journal._core.validation import check_bool, check_choice, check_int64, nanoseconds
 from journal.app.signatures import NAME_BYTES_MAX, is_async
 from recovery.retry import Duration, Retry, to_seconds
 
@@ -31,7 +31,7 @@ class Limit:
         self.name = check_name(name, "name", NAME_BYTES_MAX)
         if concurrency is None and rate is None:
             raise ValueError(f"limit {name!r} needs a bound; pass concurrency=n, rate=(n, period) or both")
-        slots = 0 if concurrency is None else _check_bound(concurrency, "concurrency")
+        slots = 0 if concurrency is None else check_int64(concurrency, "concurrency", 1)
         starts, period = (0, 0) if rate is None else _check_rate(rate)
         self._bounds = Bounds(slots, starts, period)
         self._by: Callable[..., Any] | None = None
@@ -64,17 +64,11 @@ class Limit:
         return limit
 
 
-def _check_bound(value: Any, name: str) -> int:
-    if check_int(value, name, 1) >= 1 << 63:
-        raise ValueError(f"{name} must be less than 2**63, not {value}")
-    return int(value)
-
-
 def _check_rate(rate: Any) -> tuple[int, int]:
     if not isinstance(rate, tuple | list) or len(rate) != 2:
         raise TypeError(f"rate must be a pair of a number of starts and a period, such as (20, 1), not {rate!r}")
     period = to_seconds(rate[1], "the period of rate", allow_zero=False)
-    return _check_bound(rate[0], "the number of starts of rate"), nanoseconds(period)
+    return check_int64(rate[0], "the number of starts of rate", 1), nanoseconds(period)
 
 
 def check_retry(retry: object) -> Retry:

@@ -122,7 +122,7 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         else:
             results.clear()
         new = {op_id: draft for op_id, draft in drafts.items() if op_id not in results}
-    return list(results.values()) if len(new) == len(op_ids) else _in_order(op_ids, results)
+    return _in_order(op_ids, results)
 
 
 def encode_operations(schema: Schema, stream: str, operations: Any) -> tuple[list[str], dict[str, Draft]]:
@@ -130,12 +130,11 @@ def encode_operations(schema: Schema, stream: str, operations: Any) -> tuple[lis
     op_ids: list[str] = []
     drafts: dict[str, Draft] = {}
     dump = schema.type_codec.dump
-    for item in operations if type(operations) in (list, tuple) else check_iterable(operations, "operations"):
-        if (type(item) is not tuple and not isinstance(item, (tuple, list))) or len(item) != 2:
+    for item in check_iterable(operations, "operations"):
+        if not isinstance(item, tuple | list) or len(item) != 2:
             raise TypeError(f"operations must be pairs of op_id and operation, but item {len(op_ids)} is not")
         op_id, operation = item
-        if not (type(op_id) is str and op_id.isascii() and 0 < len(op_id) <= OP_ID_BYTES_MAX):
-            op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)
+        op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)
         try:
             draft = dump(operation, VALUE_BYTES_MAX)
             if schema.upcasts:

@@ -17,7 +17,7 @@ import msgspec
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import Epoch
-from journal._core.validation import check_bool, check_function, check_int
+from journal._core.validation import check_bool, check_function, check_int, check_int64
 from journal._support.redaction import error_text
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import InvalidOperationError, OperationRefusedError
@@ -70,8 +70,7 @@ class Reducer(msgspec.Struct, frozen=True):
         _check_reducer_functions(self, is_async=True)  # `open` rejects coroutine functions, as for the other hooks
         check_bool(self.envelope, "Reducer: envelope")
         check_int(self.snapshot_every, "Reducer: snapshot_every", 1)
-        if check_int(self.version, "Reducer: version", 0) >= 1 << 63:
-            raise ValueError(f"Reducer: version must be less than 2**63, not {self.version}")
+        check_int64(self.version, "Reducer: version", 0)
 
 
 def _check_reducer_functions(reducer: Reducer, *, is_async: bool) -> None:

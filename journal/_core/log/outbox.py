@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from itertools import groupby
+from operator import methodcaller
 from typing import Any, Final
 
 import msgspec
@@ -108,7 +109,7 @@ def drain(ctx: Context, hooks: Hooks, limit: int | None = None) -> Steps[int]:
     done = 0
     while ctx.drains_outbox and done <= (limit or 0) and (rows := (yield Read(first_page))):
         if limit is None:
-            limit = yield Read(_backlog)
+            limit = yield Read(methodcaller("count", _store.OUTBOX))
         entries = [(row.key, entry_of(row)) for row in rows]
         lost_until = yield from restores.lost_until(ctx)
         with contextlib.suppress(_TakenError):
@@ -123,10 +124,6 @@ def _group_of(item: tuple[bytes, OutboxRow]) -> object:
     """Return a value that the entries share which one commit can append."""
     key, entry = item
     return key if entry.event is not None or entry.reason else (entry.stream, entry.actor)
-
-
-def _backlog(store: Any) -> int:
-    return int(store.count(_store.OUTBOX))
 
 
 def _drain_group(ctx: Context, hooks: Hooks, entries: _Entries, appended: list[int], lost_until: int) -> Steps[None]:

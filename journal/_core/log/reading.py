@@ -39,7 +39,7 @@ def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
     seconds = math.inf
     if timeout not in (None, math.inf):
         seconds = to_seconds(timeout, "timeout")
-    position = yield Read(partial(check_position, cursor=after))
+    position = yield Read(partial(log_streams.check_in_log, cursor=after))
     if position > after and (yield from outbox.drain(ctx, hooks, 0)):  # A busy log must not starve the outbox.
         position = yield Read(head)
     pause = Pause(seconds, WAIT_INTERVAL_SECONDS)
@@ -104,16 +104,6 @@ def floor(reader: _store.Reader, stream: Any) -> Cursor:
     return Cursor(log_streams.read_floor(reader, stream))
 
 
-def check_readable(reader: _store.Reader, stream: str | None, cursor: Any) -> int:
-    """Check that the operations after a cursor can be read, and return the head."""
-    return log_streams.check_cursor(reader, stream, check_int(cursor, "cursor"))
-
-
-def check_position(reader: _store.Reader, cursor: Any) -> int:
-    """Check that a cursor is within the log, and return the head."""
-    return log_streams.check_in_log(reader, check_int(cursor, "cursor"))
-
-
 def check_range(stream: Any, after: Any) -> tuple[str | None, int]:
     """Return the valid `stream` and `after` arguments of `read` or `follow`."""
     if stream is not None:
@@ -151,10 +141,7 @@ def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str
     """Return the current epoch of each operation's stream, by stream name."""
     names = set(map(attrgetter("stream"), operations))
     rows = reader.get([_store.EPOCHS + name.encode() for name in names])
-    return {
-        name: log_streams.epoch_of(row) if row else log_streams.FIRST_EPOCH
-        for name, row in zip(names, rows, strict=True)
-    }
+    return {name: log_streams.epoch_of(row) for name, row in zip(names, rows, strict=True)}
 
 
 def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
@@ -163,9 +150,7 @@ def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
     if any(map(attrgetter("repeated"), operations)):
         return False
     bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
-    if max(bounds.values()) < operations[0].position:
-        return True
-    return not [operation for operation in operations if operation.position <= bounds[operation.stream]]
+    return all(operation.position > bounds[operation.stream] for operation in operations)
 
 
 def _decode_each(

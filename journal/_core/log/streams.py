@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from journal._core.validation import check_int
 from journal._format.records import CompactionRecord, ResetRecord
 from journal._store import EPOCHS, STREAMS, Reader, Row, scan_all
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError
@@ -64,13 +65,19 @@ def read_stream(reader: Reader, stream: str) -> tuple[Epoch, int]:
 
 def read_floor(reader: Reader, stream: str | None) -> int:
     """Read a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
+    return max((epoch.floor for epoch in _read_epochs(reader, stream)), default=0)
+
+
+def _read_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
+    """Read the epoch of one stream, or those of all streams that were reset or compacted."""
     if stream is None:
-        return max((epoch_of(row).floor for row in scan_all(reader, EPOCHS)), default=0)
-    return read_epoch(reader, stream).floor
+        return [epoch_of(row) for row in scan_all(reader, EPOCHS)]
+    return [read_epoch(reader, stream)]
 
 
 def check_in_log(reader: Reader, cursor: int) -> int:
     """Return the head. Raise `InvalidCursorError` unless the cursor is between 0 and the head."""
+    cursor = check_int(cursor, "cursor")
     head = reader.head()
     if not 0 <= cursor <= head:
         raise InvalidCursorError(cursor, head)
@@ -80,11 +87,7 @@ def check_in_log(reader: Reader, cursor: int) -> int:
 def check_cursor(reader: Reader, stream: str | None, cursor: int) -> int:
     """Act like `check_in_log`, and raise `CompactedCursorError` if an operation after the cursor was compacted."""
     head = check_in_log(reader, cursor)
-    if stream is None:
-        rows = scan_all(reader, EPOCHS)
-        epochs = [epoch_of(row) for row in rows]
-    else:
-        epochs = [read_epoch(reader, stream)]
+    epochs = _read_epochs(reader, stream)
     if any(cursor < epoch.last_dropped for epoch in epochs):
-        raise CompactedCursorError(cursor, max(epoch.floor for epoch in epochs), stream)
+        raise CompactedCursorError(int(cursor), max(epoch.floor for epoch in epochs), stream)
     return head
