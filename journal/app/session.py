@@ -208,7 +208,7 @@ class SessionOpener:
         self.journal = AppJournal(lambda: self.get().journal, self._close_journal)
         self._open_journal = open_journal
         # By process ID, because a forked child can use neither the session nor a lock that was held during the fork.
-        self._opener: dict[int, Session] = {}
+        self._sessions: dict[int, Session] = {}
         self._openers: dict[int, BoundedPool] = {}
         self._locks: dict[int, threading.RLock] = {}
         self._workers: dict[int, set[Worker]] = {}
@@ -220,7 +220,7 @@ class SessionOpener:
 
     def current(self) -> Session | None:
         """Return this process's session if it is open."""
-        session = self._opener.get(os.getpid())
+        session = self._sessions.get(os.getpid())
         return None if session is None or session.handle.store.closed_reason else session
 
     def _ready(self) -> Session | None:
@@ -233,20 +233,20 @@ class SessionOpener:
             return ready
         pid = os.getpid()
         with self._locks.setdefault(pid, threading.RLock()):
-            previous = self._opener.get(pid)
+            previous = self._sessions.get(pid)
             session = self.current() or self._open(pid)
             if session.version != self.registry.version:
                 try:
                     session.prepare()
                 except Exception:
                     if session.version < 0:  # It has no users yet. Let a corrected app open the journal.
-                        self._opener[pid] = previous or session  # The next one takes over from a failed session.
+                        self._sessions[pid] = previous or session  # The next one takes over from a failed session.
                         session.close()
                     raise
             return session
 
     def _open(self, pid: int) -> Session:
-        if broken := self._opener.get(pid):
+        if broken := self._sessions.get(pid):
             if broken.handle.in_flight.is_closing and not broken.has_failed:
                 broken.close()
             else:
@@ -255,7 +255,7 @@ class SessionOpener:
         session = Session(self._open_journal(), self.registry, self.workers)
         if broken and broken.has_failed:
             session.executing_by_owner |= broken.executing_by_owner
-        self._opener[pid] = session
+        self._sessions[pid] = session
         self.journal.last = session.journal
         return session
 
@@ -286,7 +286,7 @@ class SessionOpener:
             )
         for worker in self.workers.copy():
             worker.stop()
-        if session := self._opener.get(os.getpid()):
+        if session := self._sessions.get(os.getpid()):
             session.close()
 
 
