@@ -5,5 +5,6 @@ system                   what those three share
 imports                  late imports that are safe during a fork
 sizes                    the limits and defaults of the public API
 redaction                formats exceptions without their secrets, and escapes untrusted text
+variables                sets a context variable for a block
 marks                    notes on an exception object where it came from
 """

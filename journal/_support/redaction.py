@@ -19,6 +19,7 @@ from urllib.parse import quote, quote_plus
 from uuid import UUID
 
 from journal._support.sizes import TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
+from journal._support.variables import setting
 
 _SECRET_CHARS_MIN: Final = 8
 """A shorter string would also match ordinary words and numbers."""
@@ -97,12 +98,8 @@ def hiding() -> Iterator[None]:
     if is_hiding():
         yield
         return
-    token = _secrets.set(set())
-    try:
+    with setting(_secrets, set()):
         yield
-    finally:
-        with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
-            _secrets.reset(token)
 
 
 def is_hiding() -> bool:

@@ -9,7 +9,7 @@ import inspect
 import os
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar, cast
 
@@ -20,6 +20,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
+from journal._support.variables import setting
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks
@@ -100,16 +101,13 @@ class JobScope(msgspec.Struct):
             raise self._suspension()
         steps = self._enter(build, open_call)
         execution.running.add(open_call)  # The generator starts in a later iteration of the loop.
-        token = _current.set(_InsideCall(self.opener, execution))
         try:
-            with self.all_tasks.calling():
+            with setting(_current, _InsideCall(self.opener, execution)), self.all_tasks.calling():
                 return self._unwrap(await self.session.runtime.driver().run_detached(steps))
         except asyncio.CancelledError:
             execution.note_cancelled(open_call)
             raise
         finally:
-            with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
-                _current.reset(token)
             execution.running.discard(open_call)
             execution.replay.end(open_call)
 
@@ -200,15 +198,9 @@ outer_call: Final[ContextVar[tuple[str, Key] | None]] = ContextVar("journal_oute
 """The kind and key of the innermost effect or step whose function or lookup is running, in a job or outside one."""
 
 
-@contextlib.contextmanager
-def inside(kind: str, key: Key) -> Iterator[None]:
+def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:
     """Set `outer_call` for a block."""
-    token = outer_call.set((kind, key))
-    try:
-        yield
-    finally:
-        with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
-            outer_call.reset(token)
+    return setting(outer_call, (kind, key))
 
 
 def enter_job(scope: JobScope) -> None:

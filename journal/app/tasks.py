@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any, Final
 
+from journal._support.variables import setting
+
 Task = asyncio.Task[Any]
 
 _EVENT_WAIT: Final = asyncio.Event.wait.__code__
@@ -47,13 +49,11 @@ class HandlerTasks:
         """Note that the current task awaits a call. The tasks that the call creates are not the handler's."""
         task = asyncio.current_task()
         self._in_call.add(task)
-        token = _tracker.set(None)
         try:
-            yield
+            with setting(_tracker, None):
+                yield
         finally:
             self._in_call.discard(task)
-            with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
-                _tracker.reset(token)
 
     def add(self, task: Task) -> None:
         """Track a task that the current task has created, until it is done."""
