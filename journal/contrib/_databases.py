@@ -76,7 +76,9 @@ def adapt_async(connection: Any) -> _AsyncPsycopg | _AsyncSqlAlchemy:
     )
 
 
-class _Psycopg:
+class _PsycopgBase:
+    """What the blocking and the asyncio connections of psycopg have in common."""
+
     vendor = "postgresql"
 
     def __init__(self, connection: Any) -> None:
@@ -85,33 +87,24 @@ class _Psycopg:
     def atomic(self) -> Any:
         return self._connection.transaction()
 
+    def in_transaction(self) -> bool:
+        return self._connection.info.transaction_status.name in _PSYCOPG_IN_TRANSACTION
+
+
+class _Psycopg(_PsycopgBase):
     def execute(self, statement: str, **parameters: object) -> Rows:
         psycopg = sys.modules["psycopg"]
         with psycopg.Cursor(self._connection, row_factory=psycopg.rows.tuple_row) as cursor:
             cursor.execute(_percent_style(statement), parameters, prepare=False)
             return cursor.fetchall() if cursor.description else []
 
-    def in_transaction(self) -> bool:
-        return self._connection.info.transaction_status.name in _PSYCOPG_IN_TRANSACTION
 
-
-class _AsyncPsycopg:
-    vendor = "postgresql"
-
-    def __init__(self, connection: Any) -> None:
-        self._connection = self.identity = connection
-
-    def atomic(self) -> Any:
-        return self._connection.transaction()
-
+class _AsyncPsycopg(_PsycopgBase):
     async def execute(self, statement: str, **parameters: object) -> Rows:
         psycopg = sys.modules["psycopg"]
         async with psycopg.AsyncCursor(self._connection, row_factory=psycopg.rows.tuple_row) as cursor:
             await cursor.execute(_percent_style(statement), parameters, prepare=False)
             return await cursor.fetchall() if cursor.description else []
-
-    def in_transaction(self) -> bool:
-        return self._connection.info.transaction_status.name in _PSYCOPG_IN_TRANSACTION
 
 
 class _Sqlite:

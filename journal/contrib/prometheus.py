@@ -5,7 +5,6 @@ Metrics are read from `Journal.stats` and `Admin.status` during a scrape, so eve
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -14,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from journal import AsyncJournal, Journal, JournalClosedError, Stats
+from journal._runtime.logs import structured
 from journal.admin import Admin, Status
 
 try:
@@ -197,9 +197,8 @@ class _StatsCache:
         except JournalClosedError:
             return None
         except Exception as error:  # noqa: BLE001 - one journal must not fail the whole scrape
-            fields = {"journal_id": self._journal.journal_id, "error": f"{type(error).__name__}: {error}"}
-            logging.getLogger("journal").warning(
-                "stats_failed journal_id=%(journal_id)r error=%(error)r", fields, extra=fields
+            structured(None).warning(
+                "stats_failed", journal_id=self._journal.journal_id, error=f"{type(error).__name__}: {error}"
             )
             return None
 

@@ -72,14 +72,12 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         call = _Call("sql.once", returns)
         check_function(function, "function")
         database = adapt(connection)
-    with _exclusively(database.identity):
-        _check_idle(database.in_transaction())
-        with database.atomic():
-            if not database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
-                return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
-            text, result = call.encode(function())
-            _check_updated(database.execute(_UPDATE, id=call.key, result=text))
-            return result
+    with _exclusively(database), database.atomic():
+        if not database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
+            return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
+        text, result = call.encode(function())
+        _check_updated(database.execute(_UPDATE, id=call.key, result=text))
+        return result
 
 
 async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, returns: Any = None) -> T:
@@ -99,8 +97,7 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
         call = _Call("sql.once_async", returns)
         check_function(function, "function", is_async=True)
         database = adapt_async(connection)
-    with _exclusively(database.identity):
-        _check_idle(database.in_transaction())
+    with _exclusively(database):
         async with database.atomic():
             if not await database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
                 return call.stored(await database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
@@ -229,32 +226,29 @@ def _checking_arguments() -> Iterator[None]:
         raise
 
 
-def _check_idle(is_in_transaction: bool) -> None:
-    """Refuse a transaction that could be rolled back after the journal has recorded the effect as done."""
-    if is_in_transaction:
-        raise mark_unsent(
-            RuntimeError(
-                "sql.once() commits its own transaction, but the connection is already in one; pass a connection that "
-                "is not, such as engine.connect() instead of engine.begin(), and move all statements into the function"
-            )
-        )
-
-
 def _check_updated(rows: Rows) -> None:
     if not rows:
         raise mark_misuse(RuntimeError("the function rolled back the transaction; raise an exception instead"))
 
 
 @contextlib.contextmanager
-def _exclusively(connection: object) -> Iterator[None]:
-    """Refuse to become part of another effect's transaction, which could still be rolled back."""
+def _exclusively(database: Any) -> Iterator[None]:
+    """Refuse to join a transaction, which could be rolled back after the journal has recorded the effect as done."""
     call = object()
-    if _in_use.setdefault(id(connection), call) is not call:
+    if _in_use.setdefault(id(database.identity), call) is not call:
         raise RuntimeError("another effect is using this connection; open one in each effect, or use a pool")
     try:
+        if database.in_transaction():
+            raise mark_unsent(
+                RuntimeError(
+                    "sql.once() commits its own transaction, but the connection is already in one; pass a connection "
+                    "that is not, such as engine.connect() instead of engine.begin(), and move all statements into the "
+                    "function"
+                )
+            )
         yield
     finally:
-        del _in_use[id(connection)]
+        del _in_use[id(database.identity)]
 
 
 def _nanoseconds(before: object) -> int:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable
 from typing import Any
 
 from pydantic_ai import FunctionToolset
+
+from journal._runtime.logs import structured
 
 
 class ToolNames:
@@ -36,7 +37,6 @@ class ToolNames:
             toolset.apply(leaves.append)
         known = {name for leaf in leaves if isinstance(leaf, FunctionToolset) for name in leaf.tools}
         if names := sorted(unknown - known):
-            fields = {"agent": agent.name, "names": names, "advice": "use each tool's own name, without a prefix"}
-            logging.getLogger("journal").warning(
-                "unknown_tools agent=%(agent)r names=%(names)r advice=%(advice)r", fields, extra=fields
+            structured(None).warning(
+                "unknown_tools", agent=agent.name, names=names, advice="use each tool's own name, without a prefix"
             )
