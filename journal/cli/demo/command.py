@@ -93,7 +93,7 @@ def demo(
                 fail(f"{j.path} already has records; pass a new or empty journal to --journal")
     unique = len({delivery.delivery for delivery in deliveries})
     setup = {"seed": seed, "kills": kills, "deliveries": len(deliveries), "unique": unique}
-    with _private_files(), _directory(keep) as directory, _signals():
+    with _process_settings(), _directory(keep) as directory:
         if not as_json:
             print(_INTRODUCTION.format_map(setup), flush=True)
         trials = [
@@ -141,13 +141,17 @@ def _progress(*, deliveries: int, kills: int) -> Iterator[Callable[[Trial], None
 
 
 @contextlib.contextmanager
-def _private_files() -> Iterator[None]:
-    """Give the files of the demo and of its subprocesses mode 0600. They hold the payloads from `--input`."""
-    original = os.umask(0o077)
-    try:
+def _process_settings() -> Iterator[None]:
+    """Change the umask and the signal handlers while the demo runs."""
+    with contextlib.ExitStack() as stack:
+        # The files of the demo and of its subprocesses hold the payloads from `--input`, so they get mode 0600.
+        stack.callback(os.umask, os.umask(0o077))
+        # Clean up on SIGTERM as on Ctrl-C.
+        sigterm = signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
+        stack.callback(signal.signal, signal.SIGTERM, sigterm)
+        # Writing to a killed service must not end the process.
+        stack.callback(processes.set_sigpipe, processes.set_sigpipe(signal.SIG_IGN))
         yield
-    finally:
-        os.umask(original)
 
 
 @contextlib.contextmanager
@@ -161,15 +165,3 @@ def _directory(keep: Path | None) -> Iterator[Path]:
     except OSError as error:
         fail(f"cannot create {keep}: {error.strerror}; pass a new directory to --keep")
     yield keep
-
-
-@contextlib.contextmanager
-def _signals() -> Iterator[None]:
-    """Clean up on SIGTERM as on Ctrl-C, and ignore the SIGPIPE caused by writing to a killed service."""
-    sigterm = signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
-    sigpipe = processes.set_sigpipe(signal.SIG_IGN)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, sigterm)
-        processes.set_sigpipe(sigpipe)

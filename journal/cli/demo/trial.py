@@ -27,7 +27,7 @@ class ServiceError(Exception):
     """Raised when a service exits unexpectedly or stops responding."""
 
 
-class LimitStates(msgspec.Struct, frozen=True):
+class Counts(msgspec.Struct, frozen=True):
     """The effects of one service at one kind of recipient.
 
     `received` counts effects that happened at least once, and `duplicated` counts the repeats. An effect is `lost` if it
@@ -47,7 +47,7 @@ class Result(msgspec.Struct, frozen=True):
     """The outcome for one service. `violations` describes each check that failed."""
 
     kills: int
-    recipients: dict[Kind, LimitStates]
+    recipients: dict[Kind, Counts]
     violations: list[str]
 
 
@@ -157,7 +157,7 @@ class Trial:
             received = sent & performed.keys()
             effects = {key: records[key] for key in sent if key in records}
             uncertain = {key for key, record in effects.items() if record.phase == "uncertain"}
-            counts = recipients[kind] = LimitStates(
+            counts = recipients[kind] = Counts(
                 sent=len(sent),
                 received=len(received),
                 duplicated=sum(performed[key] - 1 for key in received),
