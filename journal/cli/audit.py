@@ -25,7 +25,7 @@ from journal._codec.keys import key_text
 from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal._support.redaction import error_text
 from journal.cli import common
-from journal.cli.progress import ProgressCallback, ignore_progress, progress
+from journal.cli.progress import ProgressCallback, progress
 from journal.cli.worker import import_app
 
 EVENTS: Final = {
@@ -156,10 +156,7 @@ def _audit_providers(target: str, since: str, until: str | None, as_json: bool) 
             common.print_json(msgspec.to_builtins(finding, enc_hook=repr))  # A proof can be any object.
         else:
             common.print_line(f"{finding.kind}: {finding.problem}")
-    if findings:
-        raise typer.Exit(common.EXIT_FOUND)
-    if not as_json:
-        common.print_line("no differences found")
+    common.conclude(bool(findings), "no differences found", as_json)
 
 
 def _parse_time(text: str, option: str) -> datetime | float:
@@ -196,19 +193,11 @@ def _audit_logs(path: Path | str, logs: list[Path], as_json: bool) -> None:
         with progress("comparing", last - first + 1, hidden=as_json) as on_progress:
             for discrepancy in discrepancies(j, lines, on_progress):
                 found = True
-                if as_json:
-                    common.print_json(discrepancy)
-                else:
-                    common.print_line(str(discrepancy))
-    if found:
-        raise typer.Exit(common.EXIT_FOUND)
-    if not as_json:
-        common.print_line(f"no differences found (lines checked: {sum(map(len, lines.values()))})")
+                common.print_item(discrepancy, str(discrepancy), as_json)
+    common.conclude(found, f"no differences found (lines checked: {sum(map(len, lines.values()))})", as_json)
 
 
-def discrepancies(
-    j: Journal, lines: Mapping[int, list[Line]], on_progress: ProgressCallback = ignore_progress
-) -> Iterator[Discrepancy]:
+def discrepancies(j: Journal, lines: Mapping[int, list[Line]], on_progress: ProgressCallback) -> Iterator[Discrepancy]:
     """Yield the differences between the journal and `lines`, which are grouped by position."""
     head, first, last = j.head(), min(lines), max(lines)
     info_events = _COMMIT_EVENTS - {EVENTS[phase] for phase in _WARNING_PHASES}

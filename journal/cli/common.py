@@ -11,9 +11,9 @@ import os
 import re
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Final, NoReturn
+from typing import Annotated, Any, Final, NoReturn, TypeVar
 
 import msgspec
 import typer
@@ -31,8 +31,9 @@ from journal._codec.text import (
 )
 from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
 from journal._support.redaction import escape as escape
-from journal.admin import Traceback
 from journal.cli import EXIT_USAGE
+
+Items = TypeVar("Items", bound=Iterable[object])
 
 EXIT_FOUND: Final = 1
 
@@ -106,13 +107,13 @@ def _fail_not_found(path: Path) -> NoReturn:
 
 
 @contextlib.contextmanager
-def handle_errors() -> Iterator[None]:
-    """Report library and operating system errors on one line, and exit with status 2."""
+def handle_errors(*others: type[Exception]) -> Iterator[None]:
+    """Report library and operating system errors, and any `others`, on one line, and exit with status 2."""
     try:
         yield
     except OSError as error:
         fail(f"{error.filename}: {error.strerror}" if error.filename else str(error))
-    except (JournalError, ValueError, ImportError) as error:
+    except (JournalError, ValueError, ImportError, *others) as error:  # type: ignore[misc]  # mypy cannot unpack here
         fail(str(error))
 
 
@@ -214,17 +215,31 @@ def print_table(rows: list[dict[str, Any]], columns: tuple[str, ...], as_json: b
     print_rows(cells, columns)
 
 
-def print_report(text: str, as_json: bool, **fields: object) -> None:
-    """Print the result of an action, as a sentence or as JSON."""
+def print_list(items: Items, print_text: Callable[[Items], None], as_json: bool) -> None:
+    """Print each item as JSON, or else all of them with `print_text`."""
     if as_json:
-        print_json(fields)
+        for item in items:
+            print_json(item)
+    else:
+        print_text(items)
+
+
+def print_item(item: object, text: str, as_json: bool) -> None:
+    """Print an item as JSON, or else the line that describes it."""
+    if as_json:
+        print_json(item)
     else:
         print_line(text)
 
 
-def print_traceback(failure: Traceback) -> None:
-    """Print a traceback after an empty line and a title. Its lines are indented, so that they cannot forge others."""
-    print()
-    print_line(f"The {failure.kind} {failure.name!r} failed at {format_time(failure.at)}:")
-    for line in failure.text.split("\n"):
-        print_line(f"  {line}")
+def print_report(text: str, as_json: bool, **fields: object) -> None:
+    """Print the result of an action, as a sentence or as JSON."""
+    print_item(fields, text, as_json)
+
+
+def conclude(has_findings: bool, all_clear: str, as_json: bool) -> None:
+    """End a check. Exit with status 1 if it has found something, and otherwise say that it has not."""
+    if has_findings:
+        raise typer.Exit(EXIT_FOUND)
+    if not as_json:
+        print_line(all_clear)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -54,39 +56,32 @@ def effects(
         return
     if unfinished and (after is not None or limit is not None):
         common.fail("--unfinished cannot be combined with --after or --limit")
+    category = "unfinished" if unfinished else "uncertain" if uncertain else ""
     with common.open_journal(path) as j:
         prefix_key = common.parse_prefix(j, prefix)
         after_key = None if after is None else common.parse_key(after)
         if unfinished:
-            records = iter(j.unfinished(prefix=prefix_key))
+            records: Iterable[EffectRecord] = j.unfinished(prefix=prefix_key)
         else:
             records = j.effects(
                 phase="uncertain" if uncertain else None, prefix=prefix_key, after=after_key, limit=limit
             )
-        count = 0
-        if as_json:
-            for record in records:
-                count += 1
-                common.print_json(record)
-        else:
-            rows = list(map(_format_row, records))
-            common.print_rows(rows, _COLUMNS)
-            count = len(rows)
-    category = "unfinished" if unfinished else "uncertain" if uncertain else ""
-    if count and category and not as_json and sys.stderr.isatty():
-        common.warn(f"{count:,} {category}: {_HINTS[category]}")
-    if unfinished and count:
+        common.print_list(records, partial(_print_records, category=category), as_json)
+    if unfinished and records:
         raise typer.Exit(common.EXIT_FOUND)
+
+
+def _print_records(records: Iterable[EffectRecord], category: str) -> None:
+    rows = list(map(_format_row, records))
+    common.print_rows(rows, _COLUMNS)
+    if rows and category and sys.stderr.isatty():
+        common.warn(f"{len(rows):,} {category}: {_HINTS[category]}")
 
 
 def _duplicates(path: common.JournalPath, as_json: bool) -> None:
     with common.open_journal(path) as j:
         found = Admin(j).duplicates()
-    if as_json:
-        for duplicate in found:
-            common.print_json(duplicate)
-    else:
-        print_duplicates(found)
+    common.print_list(found, print_duplicates, as_json)
     if found:
         raise typer.Exit(common.EXIT_FOUND)
 

@@ -68,11 +68,7 @@ def jobs(
         if job_id is not None:
             filters["id"] = common.parse_name(job_id)
         page = admin.jobs(**filters, after=after, limit=limit)
-    if as_json:
-        for job in page.jobs:
-            common.print_json(job)
-    else:
-        print_jobs(page.jobs)
+    common.print_list(page.jobs, print_jobs, as_json)
     if page.next:
         common.warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
 
@@ -281,7 +277,7 @@ def deliver(
     parsed = actions.parse_json(value, "the value")
     with actions.open_admin(path, log) as admin:
         job = _find(admin, job_id, handler)
-        try:
+        with common.handle_errors(TypeError):
             applied = admin.deliver(
                 job.handler,
                 job.id,
@@ -292,8 +288,6 @@ def deliver(
                 event_id=event_id,
                 expected_position=position,
             )
-        except TypeError as error:
-            common.fail(str(error))
         _report(admin, job, None if applied else "a different value, the timeout or the job's end came first", as_json)
         if job.reason == "event" and job.wait != name:
             common.warn(f"the event {name!r} was stored, but the job is waiting for {job.wait!r}")
@@ -416,9 +410,6 @@ def explain_expiry(admin: Admin, job_id: str, handler: str | None) -> str | None
 
 def _report(admin: Admin, job: JobInfo, problem: str | None, as_json: bool) -> None:
     job = next(iter(admin.jobs(handler=job.handler, id=job.id).jobs), job)  # It may have expired at once.
-    if as_json:
-        common.print_json(job)
-    else:
-        common.print_line(f"job {common.format_key(job.id)} of {job.handler} is {job.status}")
+    common.print_item(job, f"job {common.format_key(job.id)} of {job.handler} is {job.status}", as_json)
     if problem:
         common.fail(f"nothing was changed: {problem}", common.EXIT_FOUND)

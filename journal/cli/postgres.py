@@ -104,13 +104,9 @@ def _resolve_refused(path: common.JournalPath, ids: list[int], as_json: bool, *,
             )
 
 
-def _require_url(path: _Url) -> None:
-    if not is_postgres_url(path):
-        common.fail(f"this command needs a postgresql:// URL, not {path}")
-
-
 @contextlib.contextmanager
 def _open_store(path: _Url, *, readonly: bool = True) -> Iterator[Any]:
-    _require_url(path)
+    if not is_postgres_url(path):
+        common.fail(f"this command needs a postgresql:// URL, not {path}")
     with common.open_journal(path, readonly=readonly) as j:
         yield j._store  # noqa: SLF001 - these operations have no public method

@@ -29,10 +29,6 @@ _UPDATE_SECONDS: Final = 0.1
 """Limits the update rate, because updating the bar costs more than processing a record."""
 
 
-def ignore_progress(_done: int) -> None:
-    """Discard a progress update."""
-
-
 @contextlib.contextmanager
 def progress(description: str, total: int | None = None, *, hidden: bool = False) -> Iterator[ProgressCallback]:
     """Show a progress bar on stderr, and yield a callback that updates it.
@@ -40,20 +36,20 @@ def progress(description: str, total: int | None = None, *, hidden: bool = False
     The bar is also hidden if stderr is not a terminal, or if stdout is a pipe, because a pager may be using the terminal.
     """
     with _bar(description, total, TaskProgressColumn(), hidden=hidden) as update:
-        yield ignore_progress if update is None else lambda done: update(done, total)
+        yield lambda done: update(done, total)
 
 
 @contextlib.contextmanager
-def counted_progress(description: str, *, hidden: bool = False) -> Iterator[_Update | None]:
-    """Act like `progress`, but show a count. The callback also takes the total, and is `None` if the bar is hidden."""
+def counted_progress(description: str, *, hidden: bool = False) -> Iterator[_Update]:
+    """Act like `progress`, but show a count. The callback also takes the total."""
     with _bar(description, None, MofNCompleteColumn(), hidden=hidden) as update:
         yield update
 
 
 @contextlib.contextmanager
-def _bar(description: str, total: int | None, amount: ProgressColumn, *, hidden: bool) -> Iterator[_Update | None]:
+def _bar(description: str, total: int | None, amount: ProgressColumn, *, hidden: bool) -> Iterator[_Update]:
     if hidden or not sys.stderr.isatty() or _is_piped():
-        yield None
+        yield lambda _done, _total: None
         return
     columns = (TextColumn("{task.description}"), BarColumn(), amount, TimeElapsedColumn())
     console = Console(stderr=True, soft_wrap=True)  # Let the terminal wrap long lines.

@@ -18,6 +18,11 @@ from journal.cli.status import print_effects
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
 
 _REFUSALS: Final = (journal.EffectConflictError, journal.EffectInFlightError)
+_MEANINGS: Final = {
+    journal.Accepted: "it happened",
+    journal.NotPerformed: "it did not happen and may run again",
+    journal.Uncertain: "its outcome cannot be determined",
+}
 _DUPLICATE_WARNING: Final = (
     "an effect that is recorded as not performed runs again; "
     "if it did happen, or its request is still on its way, it then happens twice"
@@ -93,10 +98,7 @@ def resolve(
         if not selected:
             common.warn("no uncertain or stalled effect matches")
         if dry_run:
-            if as_json:
-                list(map(common.print_json, effects))
-            else:
-                print_effects(effects)
+            common.print_list(effects, print_effects, as_json)
             return
         if outcome is not None and effects:
             _confirm(effects, outcome)
@@ -153,7 +155,7 @@ def _confirm(effects: list[EffectDetail], outcome: Outcome) -> None:
     subject = f"For each of {len(effects):,} effects: record"
     if len(effects) == 1:
         subject = f"{common.format_key(first.key)} is in phase {first.phase}. Record"
-    actions.confirm(f"{subject} that {_describe(outcome)}?")
+    actions.confirm(f"{subject} that {_MEANINGS[type(outcome)]}?")
 
 
 def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] | None:
@@ -226,16 +228,6 @@ def _storable() -> Iterator[None]:
         yield
     except TypeError as error:
         common.fail(f"cannot store the --accepted value: {error}")
-
-
-def _describe(outcome: Outcome) -> str:
-    match outcome:
-        case journal.Accepted():
-            return "it happened"
-        case journal.NotPerformed():
-            return "it did not happen and may run again"
-        case journal.Uncertain():
-            return "its outcome cannot be determined"
 
 
 def _parse_outcome(accepted: str | None, *, uncertain: bool, not_performed: str | None) -> Outcome:

@@ -126,9 +126,12 @@ def _describe_job(detail: JobDetail) -> Iterator[str]:
 
 
 def _print_tracebacks(tracebacks: list[Traceback]) -> None:
-    """Print the latest of each set of equal tracebacks."""
+    """Print the latest of each set of equal tracebacks. Their lines are indented, so that they cannot forge others."""
     for failure in sorted({each.text: each for each in tracebacks}.values(), key=lambda each: each.at):
-        common.print_traceback(failure)
+        print()
+        common.print_line(f"The {failure.kind} {failure.name!r} failed at {common.format_time(failure.at)}:")
+        for line in failure.text.split("\n"):
+            common.print_line(f"  {line}")
 
 
 def _print_timeline(entries: list[LogEntry], names: tuple[str, ...] = _DETAILS) -> None:

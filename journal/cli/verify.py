@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import typer
-
 import journal
 from journal.cli import common
 from journal.cli.progress import progress
@@ -14,17 +12,11 @@ def verify(path: common.JournalPath, as_json: common.AsJson = False) -> None:
 
     Exits with 1 if there are problems.
     """
-    count = 0
+    found = False
     with common.handle_errors(), progress("verifying", hidden=as_json):
         common.require_journal(path)
         for finding in journal.verify(path):
-            count += 1
-            if as_json:
-                common.print_json(finding)
-            else:
-                where = finding.table if finding.position is None else f"{finding.table}, position {finding.position}"
-                common.print_line(f"{where}: {finding.problem}")
-    if count:
-        raise typer.Exit(common.EXIT_FOUND)
-    if not as_json:
-        common.print_line("no problems found")
+            found = True
+            where = finding.table if finding.position is None else f"{finding.table}, position {finding.position}"
+            common.print_item(finding, f"{where}: {finding.problem}", as_json)
+    common.conclude(found, "no problems found", as_json)

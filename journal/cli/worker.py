@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import importlib
 import sys
 from pathlib import Path
@@ -13,7 +12,16 @@ import typer
 from journal import App, Finding
 from journal._core.reports.failures import mask_varying
 from journal.app.worker.process import stop_signals
-from journal.cli.common import EXIT_FOUND, AsJson, fail, format_count, handle_errors, print_json, print_line
+from journal.cli.common import (
+    EXIT_FOUND,
+    AsJson,
+    fail,
+    format_count,
+    handle_errors,
+    print_line,
+    print_list,
+    print_report,
+)
 from journal.cli.progress import counted_progress
 
 _Target = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
@@ -37,18 +45,20 @@ def worker(
     A second signal exits without waiting for running effects.
     """
     app = import_app(target)
-    with handle_errors(), stop_signals(shutdown_timeout) as wait_for_signal, contextlib.ExitStack() as stack:
-        try:
-            stack.enter_context(app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency))
-        except (TypeError, ValueError) as error:
-            fail(str(error))
+    with (
+        handle_errors(TypeError),
+        stop_signals(shutdown_timeout) as wait_for_signal,
+        app.worker(shutdown_timeout, handlers=handlers or None, concurrency=concurrency),
+    ):
         session = app._opener.current()  # noqa: SLF001 - `app.journal` would wait for the database
         location = session and session.journal.path
-        if as_json:
-            print_json({"event": "worker_started", "journal": location})
-        else:
-            where = f"in {location}" if location else "once the database can be reached"
-            print_line(f"running the jobs of {target} {where}; press Ctrl+C to stop")
+        where = f"in {location}" if location else "once the database can be reached"
+        print_report(
+            f"running the jobs of {target} {where}; press Ctrl+C to stop",
+            as_json,
+            event="worker_started",
+            journal=location,
+        )
         wait_for_signal()
 
 
@@ -62,16 +72,9 @@ def check(target: _Target, as_json: AsJson = False) -> None:
     absolute one.
     """
     app = import_app(target)
-    with handle_errors(), counted_progress("replaying jobs", hidden=as_json) as on_progress:
-        try:
-            findings = list(app.check(progress=on_progress))
-        except (TypeError, ValueError) as error:
-            fail(str(error))
-    if as_json:
-        for finding in findings:
-            print_json(finding)
-    else:
-        _print_findings(findings)
+    with handle_errors(TypeError), counted_progress("replaying jobs", hidden=as_json) as on_progress:
+        findings = list(app.check(progress=on_progress))
+    print_list(findings, _print_findings, as_json)
     if findings:
         raise typer.Exit(EXIT_FOUND)
 
