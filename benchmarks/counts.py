@@ -21,7 +21,7 @@ NewUrl = Callable[[], str]
 """Returns the URL of a new journal."""
 
 
-class LimitState(NamedTuple):
+class Count(NamedTuple):
     """A measured number and its upper limit."""
 
     name: str
@@ -60,17 +60,17 @@ def _drain(url: str, kind: str, calls: int) -> Counter[str]:
         return _statements(app.recover)
 
 
-def per_job(new_url: NewUrl) -> Iterator[LimitState]:
+def per_job(new_url: NewUrl) -> Iterator[Count]:
     """Drain a backlog with one slot."""
     with _polls_held_still():
         for kind, calls in (("effect", 0), ("effect", 3), ("step", 3)):
             counts = _drain(new_url(), kind, calls)
             if kind == "effect":
-                yield LimitState(f"Commits per job with {calls} effects", counts["commits"] / JOBS, 2 * calls + 1.1)
-            yield LimitState(f"Other round trips per job with {calls} {kind}s", counts["reads"] / JOBS, 0.5)
+                yield Count(f"Commits per job with {calls} effects", counts["commits"] / JOBS, 2 * calls + 1.1)
+            yield Count(f"Other round trips per job with {calls} {kind}s", counts["reads"] / JOBS, 0.5)
 
 
-def resume(new_url: NewUrl) -> Iterator[LimitState]:
+def resume(new_url: NewUrl) -> Iterator[Count]:
     """Resume a job that has a long history."""
     clock = ManualClock()
     with _polls_held_still(), contextlib.closing(App(new_url(), concurrency=1, clock=clock)) as app:
@@ -85,7 +85,7 @@ def resume(new_url: NewUrl) -> Iterator[LimitState]:
         campaign.submit(200, id="1")
         app.recover()
         clock.advance(60)
-        yield LimitState("Round trips to resume a job with 200 effects", _statements(app.recover).total(), 60)
+        yield Count("Round trips to resume a job with 200 effects", _statements(app.recover).total(), 60)
 
 
 def _with_handlers(url: str, count: int) -> tuple[int, int]:
@@ -102,14 +102,14 @@ def _with_handlers(url: str, count: int) -> tuple[int, int]:
         return idle, _statements(app.recover).total()
 
 
-def handlers(new_url: NewUrl) -> Iterator[LimitState]:
+def handlers(new_url: NewUrl) -> Iterator[Count]:
     """Compare an app with 200 handlers, each of which has a sleeping job, with one that has a single handler."""
     few, many = _with_handlers(new_url(), 1), _with_handlers(new_url(), 200)
     for name, one, all_of_them in zip(("of an idle pass", "for one job"), few, many, strict=True):
-        yield LimitState(f"Round trips {name} with 200 handlers, against {one} with one", all_of_them / one, 1.3)
+        yield Count(f"Round trips {name} with 200 handlers, against {one} with one", all_of_them / one, 1.3)
 
 
-def lost_claims(new_url: NewUrl, jobs: int = 3_000) -> Iterator[LimitState]:
+def lost_claims(new_url: NewUrl, jobs: int = 3_000) -> Iterator[Count]:
     """Drain a backlog with four workers, each on its own connections."""
     url = new_url()
     done: list[int] = []
@@ -141,10 +141,10 @@ def lost_claims(new_url: NewUrl, jobs: int = 3_000) -> Iterator[LimitState]:
             stack.enter_context(app.worker())
         while len(done) < jobs:
             time.sleep(0.01)
-    yield LimitState("Lost claims per 100 jobs, with 4 workers", 100 * len(lost) / jobs, 1)
+    yield Count("Lost claims per 100 jobs, with 4 workers", 100 * len(lost) / jobs, 1)
 
 
-def threads(new_url: NewUrl) -> Iterator[LimitState]:
+def threads(new_url: NewUrl) -> Iterator[Count]:
     """Gather 1,000 async steps."""
     before = threading.active_count()
     with contextlib.closing(App(new_url())) as app:
@@ -160,10 +160,10 @@ def threads(new_url: NewUrl) -> Iterator[LimitState]:
 
         job = work.submit(1_000, id="1")
         app.recover()
-        yield LimitState("Threads for 1,000 gathered async steps", job.result() - before + 1, 19)
+        yield Count("Threads for 1,000 gathered async steps", job.result() - before + 1, 19)
 
 
-def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[LimitState]:
+def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
     """Delete jobs that have slept and have a job-scope key, a shared key and a limit. Then forget them."""
     clock = ManualClock()
     app = App(new_url(), concurrency=1, clock=clock, retention=60, forget_after=120)
@@ -187,7 +187,7 @@ def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[LimitState]:
             total += _statements(app.recover).total()
         if app.journal.stats().operations != 1:
             raise AssertionError("the jobs were not forgotten")
-    yield LimitState("Round trips per job to delete and forget it", total / jobs, 0.5)
+    yield Count("Round trips per job to delete and forget it", total / jobs, 0.5)
 
 
 MEASURES = (per_job, resume, deletion, handlers, lost_claims, threads)

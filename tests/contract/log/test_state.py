@@ -185,16 +185,14 @@ def test_state_is_cached(open_journal: Open) -> None:
 def test_added_field_rebuilds_state(open_journal: Open) -> None:
 
     @dataclass
-    class LimitState:
+    class Count:
         entries: int = 0
 
     @dataclass
-    class CountAndSum(LimitState):
+    class CountAndSum(Count):
         total: int = 0
 
-    j = open_journal(
-        state=Reducer(LimitState, lambda state, _: LimitState(state.entries + 1), LimitState, snapshot_every=1)
-    )
+    j = open_journal(state=Reducer(Count, lambda state, _: Count(state.entries + 1), Count, snapshot_every=1))
     put(j, 1, 2, 3)
     j.close()
 
