@@ -32,6 +32,7 @@ from journal._store import (
     scan_all,
 )
 from journal._support import processes
+from journal.admin import Admin
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.mailer import Mailer
 from tests.support.postgres import sql
@@ -372,6 +373,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
     with pytest.raises(journal.JournalClosedError, match="retired"):
         j.effect("new", run=unused())
 
+    assert Admin(other).acknowledge("k", actor="ann", reason="refunded")
     other.prune_effects(settled_before=2**62)
     assert ({entry.kind for entry in other.log()}, list(other.verify())) == ({"pruned"}, [])
 
