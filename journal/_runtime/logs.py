@@ -152,7 +152,7 @@ def structured(logger: Any) -> Any:
     """Return a logger that accepts fields. A standard logger gets them in the message and as `extra`."""
     logger = logging.getLogger("journal") if logger is None else logger
     if isinstance(logger, logging.Logger):
-        return structlog.stdlib.BoundLogger(logger, [_render], {})
+        return structlog.stdlib.BoundLogger(logger, [structlog.stdlib.filter_by_level, _render], {})
     return logger
 
 

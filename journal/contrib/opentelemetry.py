@@ -7,13 +7,13 @@ back by the call's duration.
 from __future__ import annotations
 
 import contextlib
-import logging
 import time
 from collections.abc import Iterator
 from hashlib import sha256
 from typing import Any, Final
 
 from journal import App, JobInfo
+from journal._runtime.logs import check_logger, structured
 
 try:
     from opentelemetry import context, metrics, trace
@@ -27,7 +27,6 @@ except ModuleNotFoundError as error:
 
 __all__ = ["OpenTelemetryLogger"]
 
-_LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _OUTCOMES: Final = {
     "effect_accepted": "accepted",
     "effect_uncertain": "uncertain",
@@ -85,9 +84,8 @@ class OpenTelemetryLogger:
         tracer_provider: trace.TracerProvider | None = None,
         meter_provider: metrics.MeterProvider | None = None,
     ) -> None:
-        self._logger = logging.getLogger("journal") if logger is None else logger
-        if isinstance(logger, type) or not all(callable(getattr(self._logger, level, None)) for level in _LEVELS):
-            raise TypeError(f"logger must be an instance with the methods {', '.join(_LEVELS)}; got {logger!r}")
+        check_logger(logger)
+        self._logger = structured(logger)
         self._tracer = trace.get_tracer("journal", tracer_provider=tracer_provider)
         self._sample_rate: float | None = None
         meter = metrics.get_meter("journal", meter_provider=meter_provider)
@@ -189,11 +187,7 @@ class OpenTelemetryLogger:
 
     def _handle(self, level: str, event: str, fields: dict[str, Any]) -> None:
         try:
-            if not isinstance(self._logger, logging.Logger):
-                getattr(self._logger, level)(event, **fields)
-            elif self._logger.isEnabledFor(_LEVELS[level]):
-                details = " ".join(f"{name}={value!r}" for name, value in fields.items())
-                self._logger.log(_LEVELS[level], "%s %s", event, details, extra=fields)
+            getattr(self._logger, level)(event, **fields)
         finally:
             outcome = _OUTCOMES.get(event)
             if outcome is not None:

@@ -180,7 +180,7 @@ def test_span_is_recorded_if_the_logger_raises(tmp_path: Path, telemetry: Teleme
 
 
 def test_invalid_logger_raises_type_error() -> None:
-    with pytest.raises(TypeError, match="logger must be an instance"):
+    with pytest.raises(TypeError, match="logger must have the methods debug, info, warning, error"):
         OpenTelemetryLogger("journal.log")
 
 
