@@ -137,7 +137,7 @@ class JobScope(msgspec.Struct):
         return count >= _LOOP_MANY_CALLS or (count >= _LOOP_SEVERAL_CALLS and now >= since + _LOOP_SECONDS)
 
     def new_turn(self, *, is_async: bool) -> OpenCall:
-        """Return the turn for a call by the current task or thread."""
+        """Return an `OpenCall` for a call by the current task or thread."""
         task = current_task()
         is_main = (task or threading.get_ident()) == self.main
         if not is_main:

@@ -47,7 +47,7 @@ Returned = TypeVar("Returned")
 Result = TypeVar("Result")
 
 _Action = Callable[[Session, Execution | None, OpenCall | None], Steps[T]]
-"""Returns the generator for an action. It gets the execution and the turn if a handler has asked for the action."""
+"""Returns the generator for an action. It gets the execution and the open call if a handler has asked for the action."""
 _Change = Callable[[Context, reading.Find, actions.Commit], Steps[bool]]
 """Returns the generator that changes a job."""
 

@@ -74,12 +74,12 @@ def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | 
         RuntimeError: `until` is not given, and the jobs do not seem to end: 1,000 moves of the clock have not reduced
             their number.
     """
-    sessions = app._opener  # noqa: SLF001 - private to users
-    reject_in_job(sessions, "fast_forward()")
+    opener = app._opener  # noqa: SLF001 - private to users
+    reject_in_job(opener, "fast_forward()")
     end = None if until is None else max(clock.now, to_deadline(until, "until", clock.now))
     jumps, unfinished = 0, math.inf
     while True:
-        worker = Dispatcher(sessions, app._concurrency)  # noqa: SLF001 - private to users
+        worker = Dispatcher(opener, app._concurrency)  # noqa: SLF001 - private to users
         worker.recover()
         due = worker.next_due(with_ticks=end is not None)
         if end is not None:

@@ -82,7 +82,7 @@ def _rescue_by_first_owner(real: Any, *arguments: Any) -> Any:
 
 def _without_limits(real: Any, permit: Permit) -> Any:
     """Let an effect with limits start under the plain guards of one that has none."""
-    return real(permit) or {keys.pause_key("effect", permit._policy.name): 0}
+    return real(permit) or {keys.pause_key("effect", permit._spec.name): 0}
 
 
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:

@@ -56,7 +56,7 @@ class Permit:
         self.since = since
         self.was_delayed = False
         self._app = app
-        self._policy = spec
+        self._spec = spec
         self._arguments = arguments
         self._job = job
         self._counts: tuple[bytes, ...] = ()
@@ -66,21 +66,21 @@ class Permit:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
         if self._counts:
             return self._counts
-        if self._policy.limits:
-            self._counts = counts_for(self._app.ctx, self._policy.limits, self._arguments())
+        if self._spec.limits:
+            self._counts = counts_for(self._app.ctx, self._spec.limits, self._arguments())
         else:
-            self._counts = (keys.count_key("", self._policy.name.encode()),)
+            self._counts = (keys.count_key("", self._spec.name.encode()),)
         return self._counts
 
     def guards(self) -> dict[bytes, int] | None:
         """Return the guards under which an effect may start without reading anything, if that is worth a try."""
-        if self._policy.limits or self.was_delayed:
+        if self._spec.limits or self.was_delayed:
             return None
-        return {keys.pause_key("effect", self._policy.name): 0, LIMITS + self.counts()[0]: 0}
+        return {keys.pause_key("effect", self._spec.name): 0, LIMITS + self.counts()[0]: 0}
 
     def check_line(self) -> Steps[None]:
         """Raise `Delayed` if a job's new call would only find that other jobs are waiting. That needs no commit."""
-        if self.since or not self._job or not self._policy.limits:
+        if self.since or not self._job or not self._spec.limits:
             return
         self.since, first = self._app.ctx.now(), self.counts()[0]
         if (yield Read(partial(has_just_joined, count=first, since=self.since), basis=set())):
@@ -97,7 +97,7 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
-            pause_key = keys.pause_key("effect", self._policy.name)
+            pause_key = keys.pause_key("effect", self._spec.name)
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
@@ -116,7 +116,7 @@ class Permit:
 
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
-        if self._policy.limits or (yield from self._may_be_held()):
+        if self._spec.limits or (yield from self._may_be_held()):
             yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))

@@ -38,7 +38,7 @@ class RecordedAction:
         value_type: type = object,
     ) -> None:
         self._execution = execution
-        self._turn = open_call
+        self._open_call = open_call
         self._target = target
         self._event = event
         self._value_type = value_type
@@ -62,7 +62,7 @@ class RecordedAction:
             return bool(known.answer[0])
         if execution.is_dry:
             return True
-        execution.replay.give_way(self._turn)
+        execution.replay.give_way(self._open_call)
         try:
             answer = yield from act
         except JobNotFoundError as error:  # If the handler does not go on, its next attempt may find the job.
@@ -99,7 +99,7 @@ class RecordedAction:
 
     def _reach(self) -> Steps[None]:
         """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
-        execution, open_call, call = self._execution, self._turn, self._call
+        execution, open_call, call = self._execution, self._open_call, self._call
         yield from self._check_value()
         yield from execution.reach(open_call, call)
         if execution.history.record_of(call) is None and self._find_replaced():

@@ -113,7 +113,7 @@ class Replay:
         self.patched_waits: dict[CallId, CallId] = {}
         self.skippable: dict[CallId, Row[CallRecord]] = {}
         self.outcomes: dict[CallId, Rank] = {}
-        self.turns: set[OpenCall] = set()
+        self.open_calls: set[OpenCall] = set()
         self.blocked: dict[OpenCall, Wait] = {}
         self.may_call: Callable[[], bool] = lambda: True
         self.is_sleeping: Callable[[], bool] = lambda: False
@@ -128,12 +128,12 @@ class Replay:
 
     def start(self, open_call: OpenCall) -> None:
         """Note that the handler has made a call."""
-        self.turns.add(open_call)
+        self.open_calls.add(open_call)
 
     def end(self, open_call: OpenCall) -> None:
         """Note that a call has returned to the handler, or has raised there."""
         with self._lock:
-            self.turns.discard(open_call)
+            self.open_calls.discard(open_call)
             self.blocked.pop(open_call, None)
             self.progress_at = self._now()
             self.give_way(open_call)
@@ -174,7 +174,7 @@ class Replay:
 
     def wake_all(self) -> None:
         """Make every call in progress check whether the execution is ending."""
-        for open_call in self.turns.copy():
+        for open_call in self.open_calls.copy():
             open_call.wake()
 
     def take_turn(self, open_call: OpenCall, rank: Rank) -> Steps[None]:
@@ -182,7 +182,7 @@ class Replay:
 
         Unless the rank is `UNRECORDED`, all other calls then wait until this one has returned or calls `give_way`.
         """
-        if not open_call.can_block or (open_call.is_main and len(self.turns) == 1):
+        if not open_call.can_block or (open_call.is_main and len(self.open_calls) == 1):
             return
         with self._lock:
             if rank is UNRECORDED and not (self._line or self._returning or self.unreached):
@@ -203,7 +203,7 @@ class Replay:
             if not self._is_next(open_call):
                 return False
             rank = self._line.pop(0)[0]
-            if rank is not UNRECORDED and open_call in self.turns:
+            if rank is not UNRECORDED and open_call in self.open_calls:
                 self._returning = open_call
             self._wake_next()
             return True
@@ -266,7 +266,7 @@ class Replay:
     def _is_stuck(self, open_call: OpenCall) -> bool:
         """Return whether every branch is held back like `open_call`, or is waiting for one that is."""
         with self._lock:
-            is_all_held_back = len(self.turns) == len(self._held_back) + (open_call in self.turns)
+            is_all_held_back = len(self.open_calls) == len(self._held_back) + (open_call in self.open_calls)
         return is_all_held_back and not self.may_call()
 
     def _has_stalled(self, open_call: OpenCall, seconds: float) -> bool:
@@ -279,7 +279,7 @@ class Replay:
     def block(self, open_call: OpenCall, wait: Wait) -> None:
         """Note that a call has to wait."""
         with self._lock:
-            if open_call not in self.turns:  # Its caller was cancelled.
+            if open_call not in self.open_calls:  # Its caller was cancelled.
                 return
             if open_call not in self.blocked:
                 self.progress_at = self._now()
@@ -304,7 +304,7 @@ class Replay:
 
     def is_busy(self) -> bool:
         """Return whether a call is in progress that is not blocked."""
-        return len(self.turns) > len(self.blocked)
+        return len(self.open_calls) > len(self.blocked)
 
     def waits_for_timer(self) -> bool:
         """Return whether the execution should go on because a branch is sleeping, and may then make a call."""
@@ -320,6 +320,6 @@ class Replay:
             return False
         with self._lock:
             ages = [call.age / 1e9 for call in self.unreached.values() if not call.is_main]
-        if open_call.is_main and len(self.turns) == 1 and not ages:
+        if open_call.is_main and len(self.open_calls) == 1 and not ages:
             return True
         return self._now() >= self.progress_at + QUIET_SECONDS + min(ages, default=0)

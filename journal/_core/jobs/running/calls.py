@@ -45,7 +45,7 @@ class EffectInJob(AppCall):
         permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
         super().__init__(execution.app, call, spec, permit)
         self._execution = execution
-        self._turn = open_call
+        self._open_call = open_call
         self._record = execution.new_call(
             open_call,
             "effect",
@@ -84,12 +84,12 @@ class EffectInJob(AppCall):
     def _keep_to_path(self) -> Steps[None]:
         execution, record = self._execution, self._record
         known = execution.history.record_of(record)
-        yield from execution.reach(self._turn, record)
+        yield from execution.reach(self._open_call, record)
         if known is None and not self.spec.key_uses_excluded:
             self._check_key_is_stable()
         if known is None or known.is_skipped:
-            yield from check_path(execution, self._turn, f"start effect {self.call.key!r}", record)
-        yield from execution.take_turn(self._turn, record)
+            yield from check_path(execution, self._open_call, f"start effect {self.call.key!r}", record)
+        yield from execution.take_turn(self._open_call, record)
 
     def _check_key_is_stable(self) -> None:
         """Park the job if it may already have performed this call under another key."""
@@ -137,7 +137,7 @@ class EffectInJob(AppCall):
         if state and (reason := self.call.mismatch(state.record)):
             raise errors.EffectConflictError(self.call.key, reason, ledger.record_of(state))
         execution.stop_if_dry()
-        execution.replay.give_way(self._turn)
+        execution.replay.give_way(self._open_call)
         # Equal calls in one execution share the effect, whichever of them has started it.
         is_in_flight = state is not None and (yield from running_owner(self.call.ctx, state)) is not None
         if is_in_flight and execution.uses[call_id(self._record)] == 1:
@@ -173,7 +173,7 @@ class EffectInJob(AppCall):
             return (yield from self.settle(state))
         except Delayed as delayed:
             yield from self.permit.release()
-            yield from block_delayed(execution, self._turn, self.spec, self.permit, delayed)
+            yield from block_delayed(execution, self._open_call, self.spec, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)
@@ -299,14 +299,14 @@ class EffectInJob(AppCall):
             raise AttemptRefused
         result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
         self._has_run = isinstance(result, Receipt)
-        execution.note_started(self._turn, self.spec, self.permit)
+        execution.note_started(self._open_call, self.spec, self.permit)
         return result
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
         self._execution.check()
         yield from self.take_permit()
-        self._execution.note_started(self._turn, self.spec, self.permit)
+        self._execution.note_started(self._open_call, self.spec, self.permit)
         with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
             return (yield from self.ask(request))
 

@@ -146,7 +146,7 @@ class DirectStep:
 
     def __init__(self, app: AppContext, call: StepCall, spec: CallSpec, values: Any) -> None:
         self._call = call
-        self._policy = spec
+        self._spec = spec
         self._permit = Permit(app, spec, lambda: values)
         self._recorder = Recorder(app, call.ctx)
         self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=spec.name, is_keyed=True)
@@ -158,11 +158,11 @@ class DirectStep:
             self._permit.counts()
             attempt = partial(self._call.settle, self)
             try:
-                result = yield from _when_permitted(self._recorder.app, self._policy, self._permit, attempt)
+                result = yield from _when_permitted(self._recorder.app, self._spec, self._permit, attempt)
             except CallbackError as wrapper:
                 error: Any = wrapper.error
                 yield from _store_failure(self._recorder, self._record, self._permit, Failure(error))
-                if is_permanent(self._policy, error):
+                if is_permanent(self._spec, error):
                     text = redaction.error_text(error, self._call.ctx.redact)
                     raise errors.EffectFailedError(self._call.key, text, is_final=True) from error
                 raise

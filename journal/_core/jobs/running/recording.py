@@ -194,7 +194,7 @@ class JobRecorder(Recorder):
     def save_notes(self, open_call: OpenCall, notes: list[Update]) -> Steps[None]:
         """Store what the handler had seen when it made a call. One branch at a time does so for all."""
         while unsaved := [note for note in notes if self.notes.get(call_id(note.call)) is note]:
-            if self._saving.setdefault("turn", open_call) is not open_call:
+            if self._saving.setdefault("saver", open_call) is not open_call:
                 yield Pause(math.inf)
                 continue
             try:

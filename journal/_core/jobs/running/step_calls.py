@@ -25,9 +25,9 @@ class StepInJob:
         self, call: StepCall, spec: CallSpec, values: dict[str, Any], execution: Execution, open_call: OpenCall
     ) -> None:
         self._call = call
-        self._policy = spec
+        self._spec = spec
         self._execution = execution
-        self._turn = open_call
+        self._open_call = open_call
         self._record = execution.new_call(
             open_call, "step", call.encoded_key, spec.name, is_keyed=spec.is_keyed, is_job_scoped=spec.is_job_scoped
         )
@@ -38,8 +38,8 @@ class StepInJob:
         """Return the step's result."""
         execution = self._execution
         is_first = execution.use(self._record)
-        yield from execution.reach(self._turn, self._record)
-        yield from execution.take_turn(self._turn, self._record)
+        yield from execution.reach(self._open_call, self._record)
+        yield from execution.take_turn(self._open_call, self._record)
         return (yield from execution.recorder.pinning_pruned(self._record, self._result(is_first)))
 
     def _result(self, is_first: bool) -> Steps[Any]:
@@ -50,7 +50,7 @@ class StepInJob:
         result = execution.history.results.get(call_id(self._record))
         is_replay = result is not None and known is not None and not known.runs  # Success resets the count.
         if result is None or not is_replay:
-            result = yield from self._reach_result(is_new=known is None and is_first and not self._policy.is_shared)
+            result = yield from self._reach_result(is_new=known is None and is_first and not self._spec.is_shared)
         if not (is_replay and is_first):  # A replay ignores the arguments.
             self._call.check_request(result)
         try:
@@ -61,7 +61,7 @@ class StepInJob:
     def _reach_result(self, *, is_new: bool) -> Steps[Row[StepRecord]]:
         execution = self._execution
         execution.stop_if_dry()
-        execution.replay.give_way(self._turn)
+        execution.replay.give_way(self._open_call)
         self._permit.counts()
         while True:
             result = yield from self._attempt(is_new)
@@ -75,7 +75,7 @@ class StepInJob:
         try:
             return (yield from self._permit.releasing(self._call.settle(self, is_new=is_new)))
         except Delayed as delayed:
-            yield from block_delayed(execution, self._turn, self._policy, self._permit, delayed)
+            yield from block_delayed(execution, self._open_call, self._spec, self._permit, delayed)
         except CallbackError as wrapper:
             yield from self._after_failure(wrapper.error)
         except TypeError as error:  # The result cannot be stored.
@@ -84,15 +84,15 @@ class StepInJob:
 
     def _after_failure(self, error: BaseException) -> Steps[None]:
         """Record a failed attempt. Return only after a `RetryAfter`, whose delay the next attempt then meets."""
-        execution, retry = self._execution, self._policy.retry
+        execution, retry = self._execution, self._spec.retry
         if isinstance(error, errors.RetryAfter):
             yield from self._permit.hold(error)
             fields = self._budget.after_retry_after()
         else:
             fields = self._budget.after_failure(runs=1)
         is_exhausted = not retry.allows(fields["runs"])
-        raises = is_exhausted and self._policy.on_exhausted == "raise" and not marks.is_misuse(error)
-        fields["has_given_up"] = raises or is_permanent(self._policy, error)
+        raises = is_exhausted and self._spec.on_exhausted == "raise" and not marks.is_misuse(error)
+        fields["has_given_up"] = raises or is_permanent(self._spec, error)
         fields |= yield from execution.recorder.report(self._record, error)
         yield from execution.recorder.record(self._record, **fields)
 
@@ -120,7 +120,7 @@ class StepInJob:
         execution.check()
         yield from execution.confirm_claim()
         yield from self._permit.take()
-        execution.note_started(self._turn, self._policy, self._permit)
+        execution.note_started(self._open_call, self._spec, self._permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""

@@ -46,7 +46,7 @@ def _begin(
     """Start a named wait, and return its record, which may not be stored yet. Uses of one name are numbered."""
     name = check_name(name, "name", KEY_BYTES_MAX)
     earlier = execution.waits.get(name)
-    if earlier in execution.replay.turns:
+    if earlier in execution.replay.open_calls:
         raise RuntimeError(f"two waits named {name!r} are in progress at once; give each its own name")
     execution.waits[name] = open_call
     number = execution.count_use((kind, name))
