@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from journal import App
-from journal._core.jobs.running import branches, execution
+from journal._core.jobs.running import branches, execution, path as path_checks
 from journal.app import decorators
 from journal.app.worker import runner
 from tests.support.races import Races
@@ -37,7 +37,7 @@ def app(site: Site) -> App:
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the second for which an execution waits for its branches. Use it only if that wait has to expire."""
-    for module in (decorators, execution, branches, runner):
+    for module in (decorators, execution, branches, path_checks, runner):
         monkeypatch.setattr(module, "QUIET_SECONDS", 0.05)
 
 
