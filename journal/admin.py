@@ -275,7 +275,8 @@ class Admin:
         """Retry or cancel many jobs at once: those in a result of `Admin.preview`. Return how many were changed.
 
         A job that has changed since the preview is skipped. The jobs are changed in batches, so if the call is
-        interrupted, repeat it with the same preview.
+        interrupted, repeat it with the same preview. If jobs wait for each other in a circle, cancelling one can let
+        another start. That job has then changed, and needs a new preview.
 
         `actor` is your name and `reason` your explanation; both are stored. With `accept_changes=True`, a retried job
         whose replay took another path continues on the new path. `progress` is called with the number of jobs done so

@@ -812,7 +812,7 @@ class App:
             parent: Only jobs that this job submitted. Pass a `Job`, or its `(handler, id)`. The search uses an index.
 
         Raises:
-            ValueError: The handler or the status is unknown.
+            ValueError: The status is unknown, or the handler is unknown or retired.
             JobNotFoundError: The parent does not exist, or `retention` has deleted it.
         """
         name = handler.name if isinstance(handler, Handler) else handler

@@ -2,7 +2,8 @@
 
 A job is put off while its change would release another, which is behind it in its group or waits for its end. So the
 loop can be interrupted after any commit. The last jobs are those that are running, because their end frees their slots
-in limits, and those that wait for each other in a circle.
+in limits, and those that wait for each other in a circle. If a circle spans two commits, a worker can claim a job that
+the first one has released.
 """
 
 from __future__ import annotations
