@@ -157,7 +157,9 @@ def cancel(
     job_id: OptionalJobId = None,
     *,
     reason: actions.OptionalReason = None,
-    children: Annotated[bool, typer.Option("--children", help="Also cancel the job's descendants.")] = False,
+    children: Annotated[
+        bool, typer.Option("--children", help="Also cancel the job's descendants. Not with --all.")
+    ] = False,
     every: _Every = False,
     dry_run: _DryRun = False,
     handler: HandlerName = None,

@@ -17,6 +17,11 @@ There is one module for each kind of call:
     actions      a handler's `deliver`, `cancel` or `retry`
     direct       an effect or step outside a job
 
-To add a reason for waiting, add it to `WaitReason` in `journal._format.records`, and pass a `Wait` to `blocking.block`.
-The wait ends at its deadline, or when one of its topics changes. See `Topic` in `journal._format.job_index`.
+To add a reason for waiting:
+
+1. Add it to `WaitReason` in `journal._format.records`. Older releases cannot wake such a job, so it needs a new format.
+2. Pass a `Wait` to `blocking.block`, so that the handler's other branches go on. Use `Execution.wait` only if the whole
+   job has to stop at once, as it does for a retry.
+3. Give the `Wait` a deadline, or a `Topic` from `journal._format.job_index`. If no commit announces the change of a new
+   topic, check it in `services.topics`.
 """
