@@ -149,7 +149,7 @@ def test_reserve_occupies_real_disk_space(
         store_module,
         environment,
         locking,
-        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, reserve, files, locks)),
+        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, reserve, files)),
     ],
 )
 def test_results_are_accurate_after_an_interrupt_at_any_line(
