@@ -135,6 +135,8 @@ def _contents(value: Any) -> list[Any]:
 
 
 def _is_application_code(value: object) -> bool:
+    if isinstance(value, functools.partial):  # Its function is checked. From Python 3.14, it counts as a routine.
+        return False
     if inspect.isroutine(value):
         return _package(value) not in _LIBRARIES
     if isinstance(value, FunctionToolset) or is_mcp(value):  # Their subclasses are recorded too.
