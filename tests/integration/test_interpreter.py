@@ -33,7 +33,7 @@ import asyncio, journal
 async def main():
     async with journal.open_async("j") as a:
         try:
-            a.read(after=999)
+            await anext(a.read(after=999))
         except journal.InvalidCursorError:
             print("rejected")
 

@@ -8,7 +8,8 @@ from typing import Any
 MANAGE = """
 import sys
 from django.core.management import execute_from_command_line
-execute_from_command_line(sys.argv)
+if __name__ == "__main__":
+    execute_from_command_line(sys.argv)
 """
 
 
