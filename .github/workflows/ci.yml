@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [package, lint, docs, benchmarks]
+        part: [package, lint, docs]
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:

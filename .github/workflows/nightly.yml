@@ -17,6 +17,7 @@ jobs:
           - { part: all-tests, postgres: 15 }
           - { part: all-tests, postgres: 18 }
           - { part: coverage, postgres: 18 }
+          - { part: benchmarks }
           - { part: workflows }
     runs-on: ubuntu-latest
     timeout-minutes: 120

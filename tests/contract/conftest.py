@@ -50,6 +50,22 @@ SAME_ON_BOTH_STORES = (
     "test_arguments.py",
     "test_durations.py",
     "test_values.py",
+    # The core or the drivers decide these. Other files make the same reads and writes on PostgreSQL.
+    "app/test_effects.py",
+    "effects/test_history_effects.py",
+    "effects/test_keys.py",
+    "effects/test_late_requests.py",
+    "effects/test_run_effect.py",
+    "jobs/test_deployments.py",
+    "jobs/test_failures.py",
+    "jobs/test_time_limits.py",
+    "log/test_snapshot_internals.py",
+    "log/test_state.py",
+    "maintenance/test_resolve_clear.py",
+    "recovery/test_recover_concurrent.py",
+    "test_async_cancellation.py",
+    "test_errors.py",
+    "test_logs.py",
 )
 
 ASYNC_DIFFERS_ON_POSTGRES = (
