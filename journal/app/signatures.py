@@ -107,6 +107,7 @@ else:
             async def template(*args: Any, **kwargs: Any) -> None: ...
 
             functools.update_wrapper(self, function)
+            vars(self).update(vars(function))  # Keep its `__wrapped__`, as on later versions.
             self._function = function
             self.__code__, self.__defaults__, self.__kwdefaults__ = template.__code__, None, None
             self.__globals__ = getattr(inspect.unwrap(function), "__globals__", {})

@@ -2,8 +2,10 @@
 
 `fast_forward` runs jobs without waiting for their sleeps and retries. `crash_points` kills your service at many points,
 restarts it, and reports duplicated and lost effects. `FakeRecipient` plays the provider in such tests.
+`fake_attempt` runs the body of an effect without a journal.
 """
 
+from journal.testing.attempts import fake_attempt
 from journal.testing.clock import ManualClock, fast_forward
 from journal.testing.crashes import after_crash, crash_points
 from journal.testing.recipient import FakeRecipient, Recipient
@@ -17,5 +19,6 @@ __all__ = [
     "Violation",
     "after_crash",
     "crash_points",
+    "fake_attempt",
     "fast_forward",
 ]

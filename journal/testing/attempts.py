@@ -1,0 +1,55 @@
+"""Lets a test run the body of an effect or a lookup without a journal."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import uuid
+from collections.abc import Iterator
+
+from journal._codec.keys import encode_key
+from journal._core.requests import Acquire
+from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry
+from journal._runtime.attempts import Attempt, current_attempt
+from journal._runtime.singleflight import CallScope, InFlightCall, RunningAttempt, current_scope
+from journal.app.options import optional_seconds
+from recovery.retry import Duration
+
+
+@contextlib.contextmanager
+def fake_attempt(*, run_timeout: Duration | None = None) -> Iterator[Attempt]:
+    """Let the code in a `with` block run as the first attempt of a new effect, without a journal or a job.
+
+    In the block, call the undecorated function of an effect, such as `charge.__wrapped__(order)`, or its lookup. They
+    can use `current_attempt()`, whose result the block also yields, and one call of a helper such as `http.send` or
+    `sql.once`. Each block has its own idempotency key. The journal records and retries nothing, and exceptions
+    propagate unchanged.
+
+    Args:
+        run_timeout: The time at which `current_attempt().remaining` starts, in seconds or as a `timedelta`.
+    """
+    seconds = optional_seconds(run_timeout, "run_timeout", allow_zero=True)
+    key = uuid.uuid4().hex
+    now = time.time_ns()
+    deadline, not_after = None, 0
+    if seconds is not None:
+        deadline, not_after = time.monotonic() + seconds, now + round(seconds * 1e9)
+    entry = EffectEntry(
+        phase=INTENT,
+        key=encode_key(key),
+        at=now,
+        previous=0,
+        first_at=now,
+        attempts=1,
+        guarantee=AT_MOST_ONCE,
+        owner=0,
+        not_after=not_after,
+    )
+    call = InFlightCall({}, Acquire(entry.key, key), threading.get_ident(), is_lost=None)
+    token = current_scope.set(CallScope((call,), RunningAttempt(entry, key, deadline, is_lookup=False)))
+    try:
+        yield current_attempt()
+    finally:
+        call.release()
+        current_scope.reset(token)
