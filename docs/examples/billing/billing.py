@@ -34,7 +34,7 @@ def issue_invoices() -> list[Invoice]:
         return sql.once(db, lambda: [Invoice(*row) for row in db.execute(issue)], returns=list[Invoice])
 
 
-@app.effect(key=lambda number: number, scope="job", permanent=stripe.CardError, limit=[provider, per_customer])
+@app.effect(match=["invoice", "number"], permanent=stripe.CardError, limit=[provider, per_customer])
 def charge(invoice: Invoice, number: int) -> str:
     tags = {"invoice": invoice.id, "try": str(number), "key": current_attempt().idempotency_key}
     return stripe.Charge.create(customer=invoice.customer, amount=invoice.cents, currency="eur", metadata=tags).id
@@ -55,7 +55,7 @@ def mark_paid(invoice: Invoice) -> int:
         return sql.once(db, lambda: db.execute(pay, {"id": invoice.id}).rowcount)
 
 
-@app.effect(key=lambda subject: subject, scope="job", on_uncertain="continue")
+@app.effect(match=["to"], on_uncertain="continue")
 def mail(to: str, subject: str) -> str:
     message = EmailMessage()
     message["From"], message["To"], message["Subject"] = "billing@example.org", to, subject

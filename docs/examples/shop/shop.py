@@ -20,7 +20,7 @@ class Order(BaseModel):
     cents: int
 
 
-@app.effect(permanent=stripe.CardError, not_performed=stripe.InvalidRequestError)
+@app.effect(match=["order"], permanent=stripe.CardError, not_performed=stripe.InvalidRequestError)
 def charge(order: Order) -> str:
     return stripe.Charge.create(customer=order.customer, amount=order.cents, currency="eur", description=order.id).id
 
@@ -33,7 +33,7 @@ def find_charge(order: Order) -> str:
     raise NotPerformed("Stripe has no such charge")
 
 
-@app.effect(key=lambda order, kind: (order.id, kind), not_performed=ConnectionRefusedError, on_uncertain="continue")
+@app.effect(not_performed=ConnectionRefusedError, on_uncertain="continue")
 def mail(order: Order, kind: str) -> None:
     with smtplib.SMTP(environ["SMTP_HOST"], timeout=30) as smtp:
         smtp.sendmail("shop@example.org", order.email, f"Subject: {kind}\r\n\r\n{order.id}")
