@@ -392,8 +392,8 @@ class CallRecord(Stored, frozen=True, tag=8):
         is_main: Whether the handler's own thread or task made the call.
         cancelled_after: If the handler cancelled the call and went on, the execution's age at that moment; otherwise 0.
         is_skipped: Whether the job went on without the call, which had not happened. It then counts as new again.
-        outcome: For a pinned call, the position of the outcome that the handler saw. For a direct call, the position of
-            an operator's result that did not fit the function's type.
+        outcome: For a pinned call, the highest position of an outcome that the handler had seen. For a direct call,
+            the position of an operator's result that did not fit the function's type.
         has_given_up: Whether a step has failed permanently, or has used up its attempts.
         throttled_since: The time from which every attempt has raised `RetryAfter`, or 0.
         traceback: The traceback of the failed attempt that this record reports.

@@ -100,14 +100,17 @@ class JobScope(msgspec.Struct):
             await asyncio.sleep(_LOOP_PAUSE_SECONDS if self.is_looping else 0)
             raise self._suspension()
         steps = self._enter(build, open_call)
+        defers = functools.partial(execution.defers_cancellation, open_call)
         execution.running.add(open_call)  # The generator starts in a later iteration of the loop.
         try:
             with setting(_current, _InsideCall(self.opener, execution)), self.all_tasks.calling():
-                return self._unwrap(await self.session.runtime.driver().run_detached(steps))
+                return self._unwrap(await self.session.runtime.driver().run_detached(steps, defers))
         except asyncio.CancelledError:
-            execution.note_cancelled(open_call)
+            open_call.is_cancelled = True
             raise
         finally:
+            if open_call.is_cancelled:
+                execution.note_cancelled(open_call)
             execution.running.discard(open_call)
             execution.replay.end(open_call)
 

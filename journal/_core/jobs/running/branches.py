@@ -5,8 +5,8 @@ A *branch* is a task of the handler, or a thread with its context. Two rules app
 - **One path.** A new effect starts only after the execution has *reached*, that is called again, every effect that may
   have happened. So does the job's completion. If another branch may still reach the missing effect, the new one waits.
 - **One order.** Recorded calls that are in progress together return one at a time, in the order of their outcomes in
-  the log, so that a race keeps its winner. A call never waits for a recorded call that has not been reached, because
-  that call may depend on it.
+  the log, so that a race keeps its winner. A failure follows the outcomes that the handler saw before it. A call never
+  waits for a recorded call that has not been reached and may depend on it.
 """
 
 from __future__ import annotations
@@ -60,6 +60,8 @@ class OpenCall(Sleeper, kw_only=True):
         started_at: In monotonic seconds.
         call: The record that a cancellation of the call would be stored in.
         may_continue: Whether the thing that a blocked call waits for may have changed.
+        is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
+        is_cancelled: Whether the handler has cancelled the call.
     """
 
     is_main: bool
@@ -68,6 +70,8 @@ class OpenCall(Sleeper, kw_only=True):
     started_at: float
     call: CallRecord | None = None
     may_continue: bool = False
+    is_protected: bool = False
+    is_cancelled: bool = False
 
 
 class Missing(msgspec.Struct, frozen=True):
@@ -98,7 +102,7 @@ class Replay:
         patched_waits: The waits that newer code may have started, each with the patch that suggests so: one that the
             execution has not reached, or that has chosen the old code. The execution must not go around these waits.
         skippable: Those of them that are effects which certainly did not happen, or patches.
-        outcomes: For each call that had an outcome when the execution began, its rank: the position of that outcome.
+        outcomes: For each call that had an outcome when the execution began, its rank, which begins with a position.
         blocked: The calls in progress that are waits, or are delayed by a limit.
         progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
         may_call: Returns whether a branch may make another call although none of the calls in progress returns.

@@ -16,10 +16,11 @@ from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
+from journal._core.jobs.running.history import may_have_acted
 from journal._core.jobs.running.path import check_path
 from journal._core.jobs.running.recording import Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
-from journal._core.requests import CallbackError, Reconcile, Steps
+from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
@@ -84,6 +85,8 @@ class EffectInJob(AppCall):
     def _keep_to_path(self) -> Steps[None]:
         execution, record = self._execution, self._record
         known = execution.history.record_of(record)
+        has_outcome = call_id(record) in execution.replay.outcomes
+        self._open_call.is_protected = has_outcome or execution.history.may_have_happened(known or record)
         yield from execution.reach(self._open_call, record)
         if known is None and not self.spec.key_uses_excluded:
             self._check_key_is_stable()
@@ -115,7 +118,7 @@ class EffectInJob(AppCall):
         """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
         execution, call, entry = self._execution, self.call, state.record
         row = execution.history.calls.get(call_id(self._record))
-        position = max(state.position, first_position(row) if row else 0)
+        position = execution.note_seen(max(state.position, first_position(row) if row else 0))
         execution.settled.add(call.encoded_key)
         if entry.phase is FAILED:
             execution.recorder.pin(self._record, "failed", entry.error, position)
@@ -138,6 +141,7 @@ class EffectInJob(AppCall):
             raise errors.EffectConflictError(self.call.key, reason, ledger.record_of(state))
         execution.stop_if_dry()
         execution.replay.give_way(self._open_call)
+        self._protect(state)
         # Equal calls in one execution share the effect, whichever of them has started it.
         is_in_flight = state is not None and (yield from running_owner(self.call.ctx, state)) is not None
         if is_in_flight and execution.uses[call_id(self._record)] == 1:
@@ -150,6 +154,13 @@ class EffectInJob(AppCall):
             if outcome and (yield from execution.recorder.link(self._record, outcome, is_skipped=False)):
                 return outcome
             state = yield self.call.read_state()
+
+    def _protect(self, state: State | None) -> None:
+        """Make a cancellation wait only if the effect may have happened. Otherwise end a call that is cancelled."""
+        open_call = self._open_call
+        open_call.is_protected = may_have_acted(state)
+        if open_call.is_cancelled and not open_call.is_protected:
+            raise Suspended  # The caller gets its cancellation instead.
 
     def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:
         """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""
@@ -173,6 +184,8 @@ class EffectInJob(AppCall):
             return (yield from self.settle(state))
         except Delayed as delayed:
             yield from self.permit.release()
+            if self._open_call.is_protected:
+                self._protect((yield self.call.read_state()))
             yield from block_delayed(execution, self._open_call, self.spec, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()
@@ -214,6 +227,7 @@ class EffectInJob(AppCall):
         if marks.is_misuse(cause):
             raise execution.park("failed", cause)
         if self._budget.allows_run():
+            self._protect(state)
             runs = self._budget.runs()
             raise retry_call(execution, self._record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
         return self._after_last_attempt(state, cause)
@@ -297,6 +311,7 @@ class EffectInJob(AppCall):
             del fields["arguments"]
         if not self._budget.allows_run():
             raise AttemptRefused
+        self._open_call.is_protected = True
         result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
         self._has_run = isinstance(result, Receipt)
         execution.note_started(self._open_call, self.spec, self.permit)

@@ -75,6 +75,7 @@ class Execution:
         waits: The latest call that used each name of a wait.
         new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
         patches: The answers that `App.patched` has chosen in this execution.
+        last_seen: The highest position of an outcome that the handler has got.
         has_returned: Whether the handler's own function has returned.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
         on_suspend: Called when the execution starts to end. A branch may call it.
@@ -110,6 +111,7 @@ class Execution:
         self.waits: dict[str, OpenCall] = {}
         self.new_waits: set[CallId] = set()
         self.patches: dict[str, bool] = {}
+        self.last_seen = 0
         self.has_returned = False
         self.is_dry = is_dry
         self.is_stopping = is_stopping
@@ -205,21 +207,43 @@ class Execution:
         if recorded is None or not recorded.cancelled_after or not open_call.is_async:
             return
         deadline = open_call.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
-        while (seconds := deadline - self.ctx.monotonic()) > 0:
+        while not open_call.is_cancelled:
             self.check()
+            if (seconds := deadline - self.ctx.monotonic()) <= 0:
+                yield from self.recorder.record(call, cancelled_after=0)
+                return
             yield Block(open_call, seconds)
-        self.check()
-        yield from self.recorder.record(call, cancelled_after=0)
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
-        return self.replay.take_turn(open_call, self.replay.outcomes.get(call_id(call), UNRECORDED))
+        rank = self.replay.outcomes.get(call_id(call), UNRECORDED)
+        yield from self.replay.take_turn(open_call, rank)
+        if rank[0] < math.inf:
+            self.note_seen(int(rank[0]))
+
+    def note_seen(self, position: int) -> int:
+        """Note that the handler gets the outcome at a position, and return `last_seen`."""
+        with self._lock:
+            self.last_seen = max(self.last_seen, position)
+            return self.last_seen
 
     def note_started(self, open_call: OpenCall, spec: CallSpec, permit: Permit) -> None:
         """Note that an effect or step no longer waits for a limit or a pause, and has used the job's place in line."""
         self.replay.unblock(open_call)
         if spec.limits or permit.was_delayed:
             self.limited_since = 0
+
+    def defers_cancellation(self, open_call: OpenCall) -> bool:
+        """Note that a call is cancelled, and return whether it first has to pass its outcome to the handler."""
+        if not open_call.is_protected:
+            return False
+        try:
+            self.check()
+        except Suspended:  # The next execution gets the outcome.
+            return False
+        open_call.is_cancelled = True
+        open_call.wake()
+        return True
 
     def note_cancelled(self, open_call: OpenCall) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""
@@ -230,6 +254,8 @@ class Execution:
         fields: dict[str, Any] = {"cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1}
         if call.kind == "wait":
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
+        if open_call.is_protected and (failure := self.recorder.notes.get(call_id(call))):
+            fields |= failure.fields
         self.recorder.notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
 
     @contextlib.contextmanager

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import declaration
-from journal._core.jobs.running.branches import CallId, Replay, call_id, first_position
+from journal._core.jobs.running.branches import CallId, Rank, Replay, call_id, first_position
 from journal._format.job_index import key_of
-from journal._format.records import CallRecord, JobRecord, OperationRecord
+from journal._format.records import ACCEPTED, CallRecord, JobRecord, OperationRecord
 from journal._store import STEPS, Reader, Row, shorten
 
 
@@ -90,8 +91,8 @@ class History:
             if call.kind == "watch":
                 continue
             replay.unreached[name] = call
-            if position := self._outcome_position(row):
-                replay.outcomes[name] = (position,)
+            if rank := self._rank(row):
+                replay.outcomes[name] = rank
             is_checked = checks_path and first_position(row) > self._job.path_accepted_at
             if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
                 patch = name
@@ -111,19 +112,25 @@ class History:
             return True
         if call.kind != "effect" or call.is_skipped:
             return False
-        state = self.results.get(call_id(call))
-        return state is not None and ledger.phase_of(state) != "none" and ledger.may_have_happened(state.record)
+        return may_have_acted(self.results.get(call_id(call)))
 
-    def _outcome_position(self, row: Row[CallRecord]) -> int:
-        """Return the position at which a call got its outcome, or 0 if it has none."""
+    def _rank(self, row: Row[CallRecord]) -> Rank:
+        """Return the place of a call's outcome in the order of a replay. It is empty if the call has no outcome."""
         call = row.record
-        if call.seen_outcome:
-            return call.outcome or row.position
-        if call.is_skipped:
-            return 0
-        if call.kind not in ("effect", "step"):
-            return 0 if call.answer is None else row.position
         result = self.results.get(call_id(call))
+        if call.seen_outcome:  # It follows the outcome that the handler had seen last.
+            return (call.outcome or row.position, (result or row).position)
+        if call.is_skipped:
+            return ()
+        if call.kind not in ("effect", "step"):
+            return () if call.answer is None else (row.position,)
         if result is None or (call.kind == "effect" and not ledger.is_final(result.record)):
-            return 0
-        return max(result.position, first_position(row))  # Another caller may have produced it long before.
+            return ()
+        if call.kind == "effect" and result.record.phase is not ACCEPTED:  # The handler has yet to act on the failure.
+            return (math.inf, 0, result.position)
+        return (max(result.position, first_position(row)),)  # Another caller may have produced it long before.
+
+
+def may_have_acted(state: Row[Any] | None) -> bool:
+    """Return whether the effect whose last event is `state` may have reached its provider."""
+    return state is not None and ledger.phase_of(state) != "none" and ledger.may_have_happened(state.record)

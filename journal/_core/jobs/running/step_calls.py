@@ -53,6 +53,7 @@ class StepInJob:
             result = yield from self._reach_result(is_new=known is None and is_first and not self._spec.is_shared)
         if not (is_replay and is_first):  # A replay ignores the arguments.
             self._call.check_request(result)
+        execution.note_seen(result.position)
         try:
             return self._call.value(result)
         except TypeError as error:
@@ -109,7 +110,8 @@ class StepInJob:
         """Return the error of a step that has given up. `Job.retry` runs it again, unless the handler went on."""
         row = self._execution.history.calls[call_id(self._record)]
         if not row.record.seen_outcome:
-            self._execution.recorder.pin(self._record, "failed", row.record.error, row.position)
+            position = self._execution.note_seen(row.position)
+            self._execution.recorder.pin(self._record, "failed", row.record.error, position)
         return errors.EffectFailedError(self._call.key, row.record.error or "", is_final=True)
 
     # The methods of `StepSupervisor`

@@ -1,0 +1,223 @@
+"""What a handler sees if it cancels a task that is in an effect. Each handler ends with a sleep, and so is replayed."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+
+import anyio
+import pytest
+
+from journal import App, EffectFailedError, NotPerformed
+from tests.support.service import COMPLETED, Site, status
+
+
+class Deadline:
+    """Lets time limits expire as soon as the provider has a request, which it answers only afterwards."""
+
+    def __init__(self) -> None:
+        self._requested = asyncio.Event()
+        self._expired = asyncio.Event()
+
+    async def outlast(self) -> None:
+        self._requested.set()
+        await self._expired.wait()
+
+    def _start(self, expire: Callable[[], object]) -> asyncio.Task[None]:
+        async def watch() -> None:
+            await self._requested.wait()
+            for _ in range(50):  # A replay needs some iterations of the loop to make its calls.
+                await asyncio.sleep(0)
+            expire()
+            asyncio.get_running_loop().call_later(0, self._expired.set)
+
+        return asyncio.create_task(watch())
+
+    @contextlib.asynccontextmanager
+    async def asyncio(self) -> AsyncIterator[None]:
+        async with asyncio.timeout(None) as timeout:
+            watcher = self._start(lambda: timeout.reschedule(0))
+            try:
+                yield
+            finally:
+                watcher.cancel()
+
+    @contextlib.asynccontextmanager
+    async def anyio(self) -> AsyncIterator[None]:
+        with anyio.CancelScope() as scope:
+            watcher = self._start(scope.cancel)
+            try:
+                yield
+            finally:
+                watcher.cancel()
+        if scope.cancelled_caught:
+            raise TimeoutError
+
+
+@pytest.fixture
+def deadline() -> Deadline:
+    return Deadline()
+
+
+@pytest.fixture
+def transfer(site: Site, deadline: Deadline) -> Callable[[], Awaitable[str]]:
+    @site.app.effect
+    async def transfer() -> str:
+        await deadline.outlast()
+        site.done.append("transfer")
+        return "paid"
+
+    return transfer
+
+
+@pytest.mark.parametrize("library", ["asyncio", "anyio"])
+def test_timeout_around_an_effect_waits_for_its_result(
+    site: Site, app: App, deadline: Deadline, transfer: Any, library: str
+) -> None:
+    refund = site.async_effect("refund")
+
+    @app.handler
+    async def pay(order: int) -> str:
+        try:
+            async with getattr(deadline, library)():
+                answer: str = await transfer()
+        except TimeoutError:
+            await refund()
+            answer = "not paid"
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == ("paid", ["transfer"])
+
+
+def test_wait_for_returns_the_result_of_an_effect_that_has_started(site: Site, app: App) -> None:
+    @app.effect
+    async def transfer() -> str:
+        await asyncio.sleep(0.1)
+        site.done.append("transfer")
+        return "paid"
+
+    @app.handler
+    async def pay(order: int) -> str:
+        try:
+            answer = await asyncio.wait_for(transfer(), 0.05)
+        except TimeoutError:  # On a busy machine, the effect may not have started.
+            answer = "not paid"
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) in [("paid", ["transfer"]), ("not paid", [])]
+
+
+@pytest.mark.parametrize("library", ["asyncio", "anyio"])
+@pytest.mark.parametrize("following", ["effect", "future"])
+def test_cancellation_is_raised_at_the_next_await_in_every_execution(
+    site: Site, app: App, deadline: Deadline, transfer: Any, library: str, following: str
+) -> None:
+    ship, refund = site.async_effect("ship"), site.async_effect("refund")
+    seen = []
+
+    @app.handler
+    async def pay(order: int) -> None:
+        try:
+            async with getattr(deadline, library)():
+                seen.append(await transfer())
+                await (ship() if following == "effect" else asyncio.Future())
+        except TimeoutError:
+            await refund()
+        await app.sleep_async("survey", 60)
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, seen) == (COMPLETED, ["transfer", "refund"], ["paid", "paid"])
+
+
+def test_deferred_cancellation_respects_a_shield_of_anyio(
+    site: Site, app: App, deadline: Deadline, transfer: Any
+) -> None:
+    unlock = site.async_effect("unlock")
+
+    @app.handler
+    async def pay(order: int) -> None:
+        async with deadline.anyio():
+            await transfer()
+            with anyio.CancelScope(shield=True):
+                await unlock()
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["transfer", "unlock"])
+
+
+@pytest.mark.parametrize("error, answer", [(KeyError, "refused"), (NotPerformed, "timed out")])
+def test_cancelled_effect_that_fails_is_not_tried_again(
+    site: Site, app: App, deadline: Deadline, error: type[Exception], answer: str
+) -> None:
+    @app.effect(permanent=KeyError)
+    async def transfer() -> None:
+        site.done.append("attempt")
+        await deadline.outlast()
+        raise error("no")
+
+    @app.handler
+    async def pay(order: int) -> str:
+        seen = "paid"
+        try:
+            async with deadline.asyncio():
+                await transfer()
+        except EffectFailedError:
+            seen = "refused"
+        except TimeoutError:
+            seen = "timed out"
+        await app.sleep_async("survey", 60)
+        return seen
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == (answer, ["attempt"])
+
+
+def test_task_group_undoes_the_effect_that_was_running_when_another_failed(site: Site, app: App) -> None:
+    undo_hotel, breakfast, note = map(site.async_effect, ["undo hotel", "breakfast", "note"])
+    hotel_asked, car_refused = asyncio.Event(), asyncio.Event()
+
+    @app.effect
+    async def hotel() -> None:
+        hotel_asked.set()
+        await car_refused.wait()
+        site.done.append("hotel")
+
+    @app.effect(permanent=KeyError)
+    async def car() -> None:
+        await hotel_asked.wait()
+        raise KeyError("sold out")
+
+    @app.handler
+    async def trip(order: int) -> list[str]:
+        booked = []
+
+        async def stay() -> None:
+            try:
+                await hotel()
+                booked.append("hotel")
+                await breakfast()
+            finally:
+                await note()  # The cancellation is raised only once.
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(stay())
+                group.create_task(car()).add_done_callback(lambda _: car_refused.set())
+        except* EffectFailedError:
+            if booked:
+                await undo_hotel()
+        await app.sleep_async("survey", 60)
+        return booked
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == (["hotel"], ["hotel", "note", "undo hotel"])
