@@ -10,7 +10,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from journal._codec.keys import check_name, encode_key
-from journal._core.jobs.changes import actions, cancelling, late_outcomes, messages
+from journal._core.jobs.changes import actions, cancelling, late_outcomes, messages, resuming
 from journal._core.jobs.limits import pauses
 from journal._core.jobs.model.reading import Find, JobName, find_job_at
 from journal._core.jobs.queue import schedules
@@ -19,7 +19,7 @@ from journal._core.removal import erasure
 from journal._core.reports import details, failures, overview, search
 from journal._core.reports.search import check_id
 from journal._core.requests import Context, Steps
-from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
+from journal._core.validation import check_function, check_int, check_reason, nanoseconds
 from journal._support.sizes import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
@@ -218,7 +218,7 @@ class Admin:
         *,
         actor: str,
         reason: str,
-        accept_changes: bool = False,
+        accept_changes: bool | Literal["as-new"] = False,
         expected_position: int | None = None,
     ) -> bool:
         """Let a parked job run again, after you have fixed the cause. Return `False` if it is not parked.
@@ -269,7 +269,7 @@ class Admin:
         *,
         actor: str,
         reason: str,
-        accept_changes: bool = False,
+        accept_changes: bool | Literal["as-new"] = False,
         progress: Callable[[int], object] | None = None,
     ) -> Applied:
         """Retry or cancel many jobs at once: those in a result of `Admin.preview`. Return how many were changed.
@@ -284,7 +284,7 @@ class Admin:
         """
         if not isinstance(preview, Preview):
             raise TypeError(f"preview must be the result of Admin.preview(), not {preview!r}")
-        check_bool(accept_changes, "accept_changes")
+        resuming.check_accept_changes(accept_changes)
         if progress is not None:
             check_function(progress, "progress", ("done",))
         steps = bulk.apply(self._ctx, preview, actor, reason, accept_changes=accept_changes, progress=progress)

@@ -255,14 +255,18 @@ ParkReason = Literal[
 ]
 CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry"]
 Labels = tuple[tuple[str, str], ...]
+AcceptChanges = bool | Literal["as-new"]
+AS_NEW: Final = "as-new"
+"""In `JobRecord.accepted_changes`, in place of a parameter: new calls need not wait for the recorded ones."""
 
 
 class Divergence(Stored, frozen=True):
-    """The effect or submission that a replay did not reach, and the one that it was about to make instead.
+    """The call that a replay did not reach, and the one that it was about to make instead.
 
     Attributes:
         new_kind: `None` if the job was about to complete.
         new_arguments: As in `CallRecord`. Those of the missing call are in its own record.
+        changed: The compared arguments that differ, if both are calls of one function without `once_per`.
     """
 
     missing_kind: CallKind
@@ -271,6 +275,7 @@ class Divergence(Stored, frozen=True):
     new_key: bytes = b""
     new_name: str = ""
     new_arguments: bytes | None = None
+    changed: tuple[str, ...] | None = None
 
 
 class JobRecord(Stored, frozen=True, tag=7):
@@ -306,6 +311,8 @@ class JobRecord(Stored, frozen=True, tag=7):
         limited_since: When the job first waited for those limits, or 0.
         counts: The counts of the handler's limits in which the execution holds a slot, under the number `permit`.
         path_accepted_at: Replays need not reach the calls that started at or before this position.
+        accepted_changes: Triples of a function, a parameter that is no longer compared, and the position at or before
+            which a call must have started for that to apply.
         has_stalled: Whether the last execution gave up waiting for a branch to reach a recorded effect.
         parent: The `job_key` of the job that submitted this one, whose ID is `parent_id`.
         root: The position of the operation of the first job in the chain of jobs that submitted this one, as children or
@@ -359,6 +366,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     counts: tuple[bytes, ...] = ()
     permit: int = 0
     path_accepted_at: int = 0
+    accepted_changes: tuple[tuple[str, str, int], ...] = ()
     has_stalled: bool = False
     labels: Labels = ()
     parent: bytes = b""
@@ -377,8 +385,8 @@ class CallRecord(Stored, frozen=True, tag=8):
         job: The result of `job_key`; empty for a direct call.
         kind: A `patch` is a call of `App.patched`. A `watch` notes that the job has waited for another job.
         key: The encoded key of the effect or step, or the encoded name of any other call. For a `watch`, a `job_key`.
-        is_keyed: Whether the function was declared with `key=`.
-        arguments: An effect's arguments, as a JSON object.
+        is_keyed: Whether the function was declared with `once_per=`.
+        arguments: As a JSON object, an effect's arguments, or those of a step in a job that are compared and small.
         generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
         runs: The attempts. For a wait, how many executions in a row have started a new wait in place of the last one.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
@@ -386,7 +394,8 @@ class CallRecord(Stored, frozen=True, tag=8):
             same outcome and `error`, even if an operator has resolved the effect since, or its tombstone is gone.
         has_excluded: Whether `arguments` is incomplete.
         resend: The position of the effect's event that an operator resolved with `resend`, or 0.
-        is_job_scoped: Whether the function was declared with `scope="job"`.
+        digests: The name and fingerprint of each compared argument that is not in `arguments`.
+        uncertain_uses: How many calls with this key, from the first, have shown the handler an uncertain outcome.
         first: The position of the call's first record; 0 in that record.
         age: Nanoseconds from the start of the execution that first made the call, until the call.
         is_main: Whether the handler's own thread or task made the call.
@@ -423,7 +432,8 @@ class CallRecord(Stored, frozen=True, tag=8):
     error: str | None = None
     has_excluded: bool = False
     resend: int = 0
-    is_job_scoped: bool = False
+    digests: tuple[tuple[str, bytes], ...] = ()
+    uncertain_uses: int = 0
     first: int = 0
     age: int = 0
     is_main: bool = False

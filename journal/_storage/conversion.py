@@ -55,6 +55,8 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
     """Change the fields of a record from format 4 to the current one. An old record may lack its last fields."""
     if kind is records.CallRecord:
         fields["is_main"] = bool(fields.get("is_main"))
+        if fields.pop("is_job_scoped", False):
+            fields["is_keyed"] = False
     if kind is records.JobRecord:
         fields["place"] = _take_place(fields)
         if fields["status"] == "pending":  # 0 meant that it was ready.

@@ -46,6 +46,10 @@ class Function:
                 raise TypeError(f"{error}; an effect can also name the argument in exclude=") from error
         return self._codecs[name]
 
+    def load(self, name: str, data: bytes) -> Any:
+        """Decode a stored argument with its current annotation."""
+        return self.codec(name).load(data)
+
     def check_types(self, names: Collection[str], *, is_final: bool) -> None:
         """Check that annotations can be stored. Unless `is_final`, they may refer to types that are defined later."""
         for name in (*names, "return"):

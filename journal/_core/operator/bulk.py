@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -56,7 +56,7 @@ def apply(
     actor: str,
     reason: str,
     *,
-    accept_changes: bool,
+    accept_changes: bool | Literal["as-new"],
     progress: Callable[[int], object] | None,
 ) -> Steps[Applied]:
     """Change the jobs of a preview that are still as it saw them. See `Admin.apply`."""

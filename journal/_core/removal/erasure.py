@@ -270,8 +270,7 @@ class _Plan:
         if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):
             texts.append("reason")
         blanks: dict[str, Any] = {name: None for name in texts if getattr(record, name, None)}
-        if getattr(record, "labels", ()):
-            blanks["labels"] = ()
+        blanks |= {name: () for name in ("labels", "digests") if getattr(record, name, ())}
         if blanks or getattr(record, content) not in (None, b"null"):
             blanks[content] = ERASED
         return replace(record, **blanks)

@@ -147,7 +147,7 @@ class Expiry:
         self._deletion.read(
             keys=[key for call in callees for key in _state_keys(call)],
             prefixes=[_late_prefix(call) for call in callees if call.kind == "effect"],
-            listed=[_callers_prefix(call) for call in callees if _is_shared(call)],
+            listed=[_callers_prefix(call) for call in callees if call.is_keyed],
         )
 
     def _state_of(self, call: CallRecord) -> Row[Any] | None:
@@ -171,7 +171,7 @@ class Expiry:
         if state is None or not isinstance(state.record, EffectEntry):
             return False
         # Another caller may retry what a cancelled job has left, and must then see when its window opened.
-        may_be_retried = _is_shared(call) and ledger.is_open(state) and state.record.at > self._scope.forget_cutoff
+        may_be_retried = call.is_keyed and ledger.is_open(state) and state.record.at > self._scope.forget_cutoff
         return (
             may_be_retried
             or needed.is_unsettled(state, [call], jobs)
@@ -189,7 +189,7 @@ class Expiry:
                 by_callee[prefix].append(row.record)
                 used_at[prefix] = max(used_at[prefix], finished_at, self._changed_at(row.record))
         for prefix, own in by_callee.items():
-            if _is_shared(own[0]):
+            if own[0].is_keyed:
                 callers = self._deletion.keys(prefix)
                 if others := callers.keys() - {prefix + call.job for call in own}:
                     # If another worker deleted that call meanwhile, the effect would stay without any.
@@ -199,7 +199,7 @@ class Expiry:
             self._delete_callee(own[0], used_at[prefix])
 
     def _delete_callee(self, call: CallRecord, used_at: int) -> None:
-        """Delete an effect or step. A job-scope key needs no tombstone, because that of the job's ID covers it."""
+        """Delete an effect or step. A key that names a job needs no tombstone, because that of the job's ID covers it."""
         deletion, state = self._deletion, self._state_of(call)
         if state is not None and isinstance(state.record, records.TombstoneRecord):
             return
@@ -210,7 +210,7 @@ class Expiry:
             self._deleted_effects.add(call.key)
         for row in filter(None, [state, *self._late_events(call)]):
             deletion.delete(row)
-        if state is not None and _is_shared(call) and _may_have_run(state):
+        if state is not None and call.is_keyed and _may_have_run(state):
             guarantee = getattr(state.record, "guarantee", None)
             self._add_tombstone(ExpiredKey(used_at, store.digest(_state_keys(call)[0]), guarantee))
 
@@ -324,10 +324,6 @@ class Expiry:
 
 def _has_callee(call: CallRecord) -> bool:
     return call.kind in ("effect", "step")
-
-
-def _is_shared(call: CallRecord) -> bool:
-    return call.is_keyed and not call.is_job_scoped
 
 
 def _may_have_run(state: Row[Any]) -> bool:

@@ -43,7 +43,7 @@ def retry(
     accept_changes: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, **author: Any
 ) -> Steps[bool]:
     """Make a parked job due, and return whether it was parked. An operator is named by `actor` and `note`."""
-    check_bool(accept_changes, "accept_changes")
+    resuming.check_accept_changes(accept_changes)
     change = partial(resuming.retry_write, accept_changes=accept_changes, **author)
     return commit(partial(_decide, change, find, ctx.now()))
 

@@ -6,24 +6,43 @@ An effect *blocks* a job that is waiting or parked because of that effect.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any
 
 from journal._codec.keys import decode_key
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import TRANSITIONS, change, combine, fresh_budgets, supersede
 from journal._format.job_index import Topic, key_of
-from journal._format.records import CallRecord, EffectEntry, JobRecord
+from journal._format.records import AS_NEW, AcceptChanges, CallRecord, EffectEntry, JobRecord
 from journal._store import Decision, Reader, Row, Write
 from journal.errors import EffectConflictError
 
 
-def retry_write(_: Reader, row: Row[JobRecord], at: int, *, accept_changes: bool, **author: str) -> Write:
+def retry_write(_: Reader, row: Row[JobRecord], at: int, *, accept_changes: AcceptChanges, **author: str) -> Write:
     """Return the write that retries a job. It is empty unless the job is parked."""
     if row.record.status not in TRANSITIONS["retry"]:
         return Write()
     fields = fresh_budgets(row.record)
     if accept_changes and row.record.reason == "diverged":
-        fields["path_accepted_at"] = row.position
+        fields |= _acceptance(row, accept_changes)
     return change(row, "retry", at, **author, **fields)
+
+
+def check_accept_changes(value: object) -> None:
+    """Validate the `accept_changes` argument of a retry."""
+    if not isinstance(value, bool) and value != AS_NEW:
+        raise TypeError(f"accept_changes must be True, False or 'as-new', not {value!r}")
+
+
+def _acceptance(row: Row[JobRecord], accept_changes: AcceptChanges) -> dict[str, Any]:
+    """Return the fields that let a `diverged` job go on. They accept only the kind of change that has parked it."""
+    job, divergence = row.record, row.record.divergence
+    if divergence is None or divergence.changed is None:
+        return {"path_accepted_at": row.position}
+    if divergence.changed and accept_changes != AS_NEW:
+        same = [(divergence.new_name, parameter, row.position) for parameter in divergence.changed]
+        return {"accepted_changes": (*job.accepted_changes, *same)}
+    new = (divergence.new_name, AS_NEW, row.position)
+    return {"accepted_changes": (*job.accepted_changes, new), "path_accepted_at": row.position}
 
 
 def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:

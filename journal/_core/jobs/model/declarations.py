@@ -75,13 +75,13 @@ class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CallSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of an effect or step."""
+    """The options of an effect or step. With `is_keyed`, it has `once_per`, so other jobs and direct calls share its keys."""
 
     kind: Literal["effect", "step"]
     name: str
     retry: Retry
     is_keyed: bool
-    is_job_scoped: bool = False
+    has_match: bool = False
     not_performed: tuple[type[Exception], ...] = ()
     permanent: tuple[type[Exception], ...] = ()
     on_uncertain: Literal["park", "raise", "continue"] = "park"
@@ -89,11 +89,6 @@ class CallSpec(msgspec.Struct, frozen=True, kw_only=True):
     limits: tuple[LimitUse, ...] = ()
     has_excluded: bool = False
     key_uses_excluded: bool = False
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether other jobs and direct calls can use the same keys."""
-        return self.is_keyed and not self.is_job_scoped
 
 
 class AppContext(msgspec.Struct, kw_only=True):
@@ -132,11 +127,9 @@ class AppContext(msgspec.Struct, kw_only=True):
     holds_read_at: float = float("-inf")
 
 
-def declaration(kind: str, name: str, is_keyed: bool, is_job_scoped: bool) -> str:
-    """Return text such as `effect 'mail' with key=`. A job can replay a call only if this text is unchanged."""
-    if is_job_scoped:
-        return f"{kind} {name!r} with scope='job'"
-    return f"{kind} {name!r} {'with' if is_keyed else 'without'} key="
+def declaration(kind: str, name: str, is_keyed: bool) -> str:
+    """Return text such as `effect 'mail' with once_per=`. A job can replay a call only if this text is unchanged."""
+    return f"{kind} {name!r} {'with' if is_keyed else 'without'} once_per="
 
 
 def limit_declaration(name: str) -> str:

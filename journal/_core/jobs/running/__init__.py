@@ -3,6 +3,7 @@
     execution    the state that the calls of one execution share, and the ways in which it can end
     history      what earlier executions have recorded
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
+    matching     gives each call of an effect or step its key, and finds the recorded call that it repeats
     path         parks a job whose replay has left that path
     recording    writes the record of a call; in a job, only while the claim is valid
     blocking     the one way in which a call waits; the job is suspended once every branch is blocked

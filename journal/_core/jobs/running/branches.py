@@ -14,6 +14,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
@@ -75,7 +76,7 @@ class OpenCall(Sleeper, kw_only=True):
 
 
 class Missing(msgspec.Struct, frozen=True):
-    """An effect that an execution has failed to reach. `is_certain` is false if a slow branch may be the cause."""
+    """A call that an execution has failed to reach. `is_certain` is false if a slow branch may be the cause."""
 
     call: CallRecord
     is_certain: bool
@@ -99,6 +100,7 @@ class Replay:
     Attributes:
         unreached: The recorded calls that the execution has not made again.
         required: Those of them that are effects which may have happened, or that are in `patched_waits`.
+        expected: By function, those of them that have a result. A new call may be one of them with other arguments.
         patched_waits: The waits that newer code may have started, each with the patch that suggests so: one that the
             execution has not reached, or that has chosen the old code. The execution must not go around these waits.
         skippable: Those of them that are effects which certainly did not happen, or patches.
@@ -114,6 +116,7 @@ class Replay:
         self.progress_at = self.started_at
         self.unreached: dict[CallId, CallRecord] = {}
         self.required: dict[CallId, CallRecord] = {}
+        self.expected: dict[str, dict[CallId, CallRecord]] = defaultdict(dict)
         self.patched_waits: dict[CallId, CallId] = {}
         self.skippable: dict[CallId, Row[CallRecord]] = {}
         self.outcomes: dict[CallId, Rank] = {}
@@ -151,11 +154,12 @@ class Replay:
                 return None
             self.progress_at = self._now()
             self.skippable.pop(call, None)
-            self._stop_requiring(call)
+            self._remove(self.required, call)
+            self._remove(self.expected[record.name], call)
             if record.kind == "patch":
                 for wait in [wait for wait, patch in self.patched_waits.items() if patch == call]:
                     del self.patched_waits[wait]
-                    self._stop_requiring(wait)
+                    self._remove(self.required, wait)
             return record
 
     def require_wait(self, wait: CallRecord, patch: CallId) -> None:
@@ -165,8 +169,8 @@ class Replay:
                 self.patched_waits[call_id(wait)] = patch
                 self.required[call_id(wait)] = wait
 
-    def _stop_requiring(self, call: CallId) -> None:
-        if self.required.pop(call, None) and not self.required:
+    def _remove(self, calls: dict[CallId, CallRecord], call: CallId) -> None:
+        if calls.pop(call, None) and not calls:
             for open_call in self._held_back:
                 open_call.wake()
 
@@ -229,13 +233,15 @@ class Replay:
         if self._line and self._returning is None:
             self._line[0][2].wake()
 
-    def find_missing(self, open_call: OpenCall, patience: float) -> Steps[Missing | None]:
-        """Wait until every required effect is reached. If that does not happen, return one that is missing.
+    def find_missing(
+        self, open_call: OpenCall, calls: dict[CallId, CallRecord], patience: float
+    ) -> Steps[Missing | None]:
+        """Wait until all `calls` are reached, which are `required` or `expected`. Otherwise return one that is missing.
 
         The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
-        to reach the missing effect. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
+        to reach the missing one. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
         """
-        while (call := self._first(self.required)) is not None:
+        while (call := self._first(calls)) is not None:
             self._check()
             if not open_call.can_block or (open_call.is_main and call.is_main):
                 return Missing(call, is_certain=True)

@@ -7,7 +7,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal import errors
-from journal._codec.keys import decode_key
 from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, running_owner
 from journal._core.jobs.changes import late_outcomes
@@ -17,7 +16,8 @@ from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.history import may_have_acted
-from journal._core.jobs.running.path import check_path
+from journal._core.jobs.running.matching import Identity, digests_of
+from journal._core.jobs.running.path import check_call
 from journal._core.jobs.running.recording import Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
@@ -42,18 +42,21 @@ class EffectInJob(AppCall):
         values: dict[str, Any],
         execution: Execution,
         open_call: OpenCall,
+        *,
+        identity: Identity | None,
     ) -> None:
         permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
         super().__init__(execution.app, call, spec, permit)
         self._execution = execution
         self._open_call = open_call
+        self._identity = identity
         self._record = execution.new_call(
             open_call,
             "effect",
             call.encoded_key,
             spec.name,
             is_keyed=spec.is_keyed,
-            is_job_scoped=spec.is_job_scoped,
+            digests=digests_of(identity),
             arguments=arguments,
             has_excluded=spec.has_excluded,
         )
@@ -63,53 +66,38 @@ class EffectInJob(AppCall):
 
     def run(self) -> Steps[Any]:
         """Return the effect's result."""
-        is_first = self._execution.use(self._record)
-        yield from self._keep_to_path()
-        return (yield from self._execution.recorder.pinning_pruned(self._record, self._result(is_first)))
+        execution, record = self._execution, self._record
+        earlier_uses = execution.count_use(call_id(record))
+        yield from execution.reach(self._open_call, record)
+        yield from check_call(execution, self._open_call, self.spec, record, self._identity)
+        yield from execution.take_turn(self._open_call, record)
+        return (yield from execution.recorder.pinning_pruned(record, self._result(earlier_uses)))
 
-    def _result(self, is_first: bool) -> Steps[Any]:
-        execution, call = self._execution, self.call
+    def _result(self, earlier_uses: int) -> Steps[Any]:
+        execution, call, is_first = self._execution, self.call, earlier_uses == 0
         known = execution.history.record_of(self._record)
         state = yield from self._read_state(known, is_first)
         if not is_first and state and (reason := call.mismatch(state.record)):
             raise errors.EffectConflictError(call.key, reason, ledger.record_of(state))
+        if known and earlier_uses < known.uncertain_uses:
+            return self.uncertain(state)
         if known and known.seen_outcome == "failed":
             raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
-        if known and known.seen_outcome:
-            return self.uncertain(state)
-        # A replay ignores the arguments.
         if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
             state = yield from self.permit.releasing(self._reach_outcome(state))
         return self._present(state)
 
-    def _keep_to_path(self) -> Steps[None]:
-        execution, record = self._execution, self._record
-        known = execution.history.record_of(record)
-        has_outcome = call_id(record) in execution.replay.outcomes
-        self._open_call.is_protected = has_outcome or execution.history.may_have_happened(known or record)
-        yield from execution.reach(self._open_call, record)
-        if known is None and not self.spec.key_uses_excluded:
-            self._check_key_is_stable()
-        if known is None or known.is_skipped:
-            yield from check_path(execution, self._open_call, f"start effect {self.call.key!r}", record)
-        yield from execution.take_turn(self._open_call, record)
-
-    def _check_key_is_stable(self) -> None:
-        """Park the job if it may already have performed this call under another key."""
-        execution = self._execution
-        for earlier in execution.history.effects_like(self._record):
-            if call_id(earlier) in execution.replay.unreached and execution.history.may_have_happened(earlier):
-                reason = (
-                    f"the same call now has the key {self.call.key!r}, which would repeat it; "
-                    "make key= return the original key, using only its arguments"
-                )
-                raise fail(execution, errors.EffectConflictError(decode_key(earlier.key), reason))
+    def uncertain(self, state: State | None) -> Any:
+        """Also keep a handler that catches the error from repeating the effect with its next call."""
+        if self.spec.on_uncertain != "continue":
+            self._execution.matcher.repeat(self._record)
+        return super().uncertain(state)
 
     def _read_state(self, known: CallRecord | None, is_first: bool) -> Steps[State | None]:
         loaded = self._execution.history.results.get(call_id(self._record))
         if loaded is not None and loaded.record.phase is ACCEPTED:
             return loaded
-        if known is None and is_first and not self.spec.is_shared:
+        if known is None and is_first and not self.spec.is_keyed:
             return None
         state: State | None = yield self.call.read_state()
         return state
@@ -127,7 +115,8 @@ class EffectInJob(AppCall):
             if self.spec.on_uncertain == "park":
                 error = errors.EffectUncertainError(call.key, ledger.record_of(state))
                 raise fail(execution, error)
-            execution.recorder.pin(self._record, "uncertain", None, position)
+            uses = execution.uses[call_id(self._record)]
+            execution.recorder.pin(self._record, "uncertain", None, position, uncertain_uses=uses)
             return self.uncertain(state)
         try:
             return self.value(state)
@@ -305,10 +294,7 @@ class EffectInJob(AppCall):
         """Count the run and store the arguments with the intent, if the job may run the effect now."""
         execution = self._execution
         execution.check()
-        known = execution.history.record_of(self._record)
         fields = {"arguments": self._record.arguments, "is_skipped": False, **self._budget.counted(runs=1)}
-        if known and known.arguments and self.call.request is None:  # They mean the same as the new ones.
-            del fields["arguments"]
         if not self._budget.allows_run():
             raise AttemptRefused
         self._open_call.is_protected = True

@@ -28,6 +28,7 @@ from journal._core.jobs.running.branches import (
     call_id,
 )
 from journal._core.jobs.running.history import History
+from journal._core.jobs.running.matching import Matcher
 from journal._core.jobs.running.recording import JobRecorder, Update
 from journal._core.requests import Block, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
@@ -101,6 +102,7 @@ class Execution:
             app, claim, self.history, check_claim=self.check_claim, before_write=self.stop_if_dry
         )
         self.replay = Replay(app, self.check)
+        self.matcher = Matcher(app, self.job, self.history)
         self.endings: list[Ending] = []
         self.settled: set[bytes] = set()
         self.running: set[object] = set()
@@ -128,7 +130,9 @@ class Execution:
         """
         if has_history:
             yield Read(self.history.read, is_long=self.ctx.store.is_remote)
-            self.history.prepare(self.replay, checks_path=self.handler.on_diverged == "park")
+            checks_path = self.handler.on_diverged == "park"
+            self.history.prepare(self.replay, checks_path=checks_path)
+            self.matcher.prepare(self.replay, checks_path=checks_path)
             self._check_declarations()
         if not payload:
             (payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))
@@ -144,7 +148,7 @@ class Execution:
         if missing := [name for name in required_declarations if name not in self.app.declared]:
             error = LookupError(
                 f"the job recorded {', '.join(missing)}, which this worker does not declare; "
-                "restore the original name (with name=), key= and scope=, or cancel the job"
+                "restore the original name (with name=) and once_per=, or cancel the job"
             )
             raise self.park("code-changed", error, required_declarations=required_declarations)
 
@@ -180,19 +184,6 @@ class Execution:
         """Return the record that a call gets if it has none yet."""
         age = int((open_call.started_at - self.replay.started_at) * 1e9)
         return CallRecord(self.key, kind, key, name, age=age, is_main=open_call.is_main, **fields)
-
-    def use(self, call: CallRecord) -> bool:
-        """Return whether this is the first use of a call's key in the execution.
-
-        Raise `RuntimeError` for a second use, unless the function was declared with `key=`.
-        """
-        is_first = self.count_use(call_id(call)) == 0
-        if not is_first and not call.is_keyed:
-            raise RuntimeError(
-                f"{call.kind} {call.name!r} was already used in this job; declare it with scope='job' and a key= that "
-                "differs in each round, such as the loop's counter"
-            )
-        return is_first
 
     def count_use(self, name: Any) -> int:
         """Count a use of a call or of a name, and return the number of earlier uses."""

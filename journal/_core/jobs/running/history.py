@@ -81,7 +81,7 @@ class History:
     def requirements(self) -> tuple[str, ...]:
         """Return the `declaration` of each effect and step that the job has called."""
         calls = (row.record for row in self.calls.values() if row.record.kind in ("effect", "step"))
-        return tuple(sorted({declaration(call.kind, call.name, call.is_keyed, call.is_job_scoped) for call in calls}))
+        return tuple(sorted({declaration(call.kind, call.name, call.is_keyed) for call in calls}))
 
     def prepare(self, replay: Replay, *, checks_path: bool) -> None:
         """Tell a replay which calls it has to expect."""
@@ -105,6 +105,12 @@ class History:
                     replay.required[name] = call
             elif call.kind in ("effect", "patch") and not call.seen_outcome and not call.is_skipped:
                 replay.skippable[name] = row
+
+    def has_result(self, call: CallRecord) -> bool:
+        """Return whether an effect or step may have happened, or has an outcome that the handler may have used."""
+        if call.seen_outcome or self.may_have_happened(call):
+            return True
+        return call.kind == "step" and call_id(call) in self.results
 
     def may_have_happened(self, call: CallRecord) -> bool:
         """Return whether a call is an effect or a submission that may have acted on behalf of the job."""

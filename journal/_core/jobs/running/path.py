@@ -6,15 +6,105 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
+from journal import errors
 from journal._codec.keys import decode_key
-from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.model.states import supersede
-from journal._core.jobs.running.branches import QUIET_SECONDS, Missing, OpenCall, first_position
+from journal._core.jobs.running.branches import QUIET_SECONDS, Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.retries import back_off
+from journal._core.jobs.running.matching import Identity
+from journal._core.jobs.running.retries import back_off, fail
 from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
-from journal._format.records import CallRecord, Divergence
+from journal._format.records import AS_NEW, CallRecord, Divergence
+
+
+def check_call(
+    execution: Execution, open_call: OpenCall, spec: CallSpec, call: CallRecord, identity: Identity | None
+) -> Steps[None]:
+    """Park the job unless it may make a call of an effect or step. `identity` is `None` with `once_per`."""
+    known = execution.history.record_of(call)
+    if identity is not None:
+        _check_excluded(execution, identity)
+    if call.kind == "step":
+        if known is None or not (known.cancelled_after or execution.history.has_result(known)):
+            yield from _check_arguments(execution, open_call, spec, call, identity)
+    elif known is None or known.is_skipped:
+        if known is None and spec.is_keyed and not spec.key_uses_excluded:
+            _check_key_is_stable(execution, call)
+        if identity is not None:
+            yield from _check_arguments(execution, open_call, spec, call, identity)
+        yield from check_path(execution, open_call, f"start {_describe_call(call)}", call)
+
+
+def _check_excluded(execution: Execution, identity: Identity) -> None:
+    """Park the job if only an excluded value tells two calls apart. A replay could give one the result of the other."""
+    first = execution.matcher.first_calls[identity.name, identity.digest]
+    if first.hidden != identity.hidden:
+        names = sorted({name for name, _ in first.hidden.items() ^ identity.hidden.items()})
+        error = RuntimeError(
+            f"two calls of {identity.name!r} differ only in the excluded {_describe_arguments(names)}; "
+            "declare it with match=[...], listing the arguments that tell its calls apart, even excluded ones"
+        )
+        raise execution.park("code-changed", error)
+
+
+def _check_key_is_stable(execution: Execution, call: CallRecord) -> None:
+    """Park the job if it may already have performed an effect with `once_per` under another key."""
+    for earlier in execution.history.effects_like(call):
+        if call_id(earlier) in execution.replay.unreached and execution.history.may_have_happened(earlier):
+            reason = (
+                f"the same call now has the key {decode_key(call.key)!r}, which would repeat it; "
+                "make once_per= return the original key, using only its arguments"
+            )
+            raise fail(execution, errors.EffectConflictError(decode_key(earlier.key), reason))
+
+
+def _check_arguments(
+    execution: Execution, open_call: OpenCall, spec: CallSpec, call: CallRecord, identity: Identity | None
+) -> Steps[None]:
+    """Park the job if a new call may be a recorded one with other arguments."""
+    if execution.handler.on_diverged == "continue" and spec.has_match:
+        return
+    expected = execution.replay.expected[call.name]
+    missing = yield from execution.replay.find_missing(open_call, expected, _patience(execution))
+    if identity is None:
+        if missing:
+            raise diverge(execution, f"start {_describe_call(call)}", missing, call)
+    elif missing:
+        raise _reject_arguments(execution, missing, call, identity)
+    else:
+        _check_not_lent(execution, call, identity)
+
+
+def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, identity: Identity) -> Suspended:
+    """Compare a call with the most similar one that was not reached. Errors are logged, so they have no values."""
+    candidates = [missing.call, *execution.replay.expected[call.name].copy().values()]
+    closest = min(candidates, key=lambda each: len(execution.matcher.changes(identity, each)))
+    changed = execution.matcher.changes(identity, closest)
+    if changed:
+        unchanged = [name for name in (*identity.values, *identity.digests) if name not in changed]
+        problem = (
+            f"with another value for the {_describe_arguments(changed)} than a recorded call; "
+            f"get values that can vary in a step, or if these may differ, declare it with match={unchanged!r}; "
+            "or retry the job with accept_changes=True if it is the same call, or with 'as-new' to run it too"
+        )
+    else:
+        problem = "before an equal call that was recorded; restore the code, or retry the job with accept_changes=True"
+    error = RuntimeError(f"the replay calls {call.kind} {call.name!r} {problem}")
+    return _stop(execution, error, Missing(closest, missing.is_certain), call, changed)
+
+
+def _check_not_lent(execution: Execution, call: CallRecord, identity: Identity) -> None:
+    """Park the job if it would repeat a recorded call, because an operator has mistaken a new call for that one."""
+    lent = execution.matcher.lent.get((identity.name, identity.digest))
+    if lent is not None and AS_NEW not in execution.matcher.accepted(lent):
+        error = RuntimeError(
+            f"the replay calls {call.kind} {call.name!r} with the arguments of a recorded call, which accept_changes "
+            "has assigned to an earlier call; restore the code, or retry with accept_changes='as-new' to run it again"
+        )
+        raise _stop(execution, error, Missing(lent, is_certain=True), call, changed=())
 
 
 def check_path(execution: Execution, open_call: OpenCall, action: str, call: CallRecord) -> Steps[None]:
@@ -22,7 +112,9 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
 
     The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
     """
-    if missing := (yield from execution.replay.find_missing(open_call, _patience(execution))):
+    if missing := (
+        yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
+    ):
         raise diverge(execution, action, missing, call)
     for name, row in execution.replay.skippable.copy().items():
         # Code that has no call of `patched` here is running the job, as after a rollback.
@@ -47,9 +139,21 @@ def diverge(execution: Execution, action: str, missing: Missing, call: CallRecor
             "make the decision in a step, guard a change of the code with app.patched()"
         )
     error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
+    return _stop(execution, error, missing, call)
+
+
+def _stop(
+    execution: Execution,
+    error: Exception,
+    missing: Missing,
+    call: CallRecord | None,
+    changed: tuple[str, ...] | None = None,
+) -> Suspended:
+    """Park the job as `diverged`. If a slow branch may be the cause, first try once more."""
     if missing.is_certain or execution.job.has_stalled or execution.is_dry:
         new = () if call is None else (call.kind, call.key, call.name, call.arguments)
-        return execution.park("diverged", error, divergence=Divergence(missing.call.kind, missing.call.key, *new))
+        divergence = Divergence(missing.call.kind, missing.call.key, *new, changed=changed)
+        return execution.park("diverged", error, divergence=divergence)
     return back_off(execution, execution.handler.retry, 1, error, has_stalled=True)
 
 
@@ -62,6 +166,15 @@ def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
     return execution.park("diverged", error)
 
 
+def reject_sent_argument(execution: Execution, call: CallRecord, name: str) -> Suspended:
+    """Park the job because an effect cannot be looked up or retried with the arguments that were sent."""
+    error = TypeError(
+        f"{_describe_call(call)} may have happened, but the argument {name!r} that was sent no longer fits its "
+        "annotation; make the annotation accept the old value too"
+    )
+    return execution.park("code-changed", error)
+
+
 def conclude(execution: Execution, open_call: OpenCall, *, saves_notes: bool) -> Steps[None]:
     """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
 
@@ -69,7 +182,9 @@ def conclude(execution: Execution, open_call: OpenCall, *, saves_notes: bool) ->
     """
     execution.has_returned = True
     while (yield from _wait_for_branches(execution, open_call)) or execution.replay.required:
-        if missing := (yield from execution.replay.find_missing(open_call, _patience(execution))):
+        if missing := (
+            yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
+        ):
             raise diverge(execution, "complete the job", missing)
     if saves_notes:
         yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.values()))
@@ -95,10 +210,14 @@ def _wait_for_branches(execution: Execution, open_call: OpenCall) -> Steps[bool]
 
 
 def _describe_call(call: CallRecord) -> str:
-    """Return the name of an effect, a submission or a delivery for an error message."""
+    """Return the name of an effect, a step, a submission or a delivery for an error message."""
     key = decode_key(call.key)
     if call.kind == "submit":
         return f"the submission of {key[1]!r} to {call.name!r}"
     if call.kind == "deliver":
         return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
-    return f"effect {key!r}"
+    return f"{call.kind} {key!r}"
+
+
+def _describe_arguments(names: Sequence[str]) -> str:
+    return "argument " + " and the argument ".join(map(repr, names))

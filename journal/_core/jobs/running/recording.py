@@ -165,9 +165,10 @@ class JobRecorder(Recorder):
         self._check_claim(current)
         super().note_result(own, result)
 
-    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int) -> None:
+    def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
         """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
-        self.notes[call_id(call)] = Update(call, {"seen_outcome": seen_outcome, "error": error, "outcome": outcome})
+        fields |= {"seen_outcome": seen_outcome, "error": error, "outcome": outcome}
+        self.notes[call_id(call)] = Update(call, fields)
 
     def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
         """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""

@@ -239,7 +239,7 @@ def retry_call(
     if not abandoned or retry.allows(runs + abandoned):
         return back_off(execution, retry, runs + abandoned, error, **fields)
     problem = RuntimeError(
-        f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with a new key in each execution; "
+        f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with other arguments in each execution; "
         "make random values and times in a step of their own; "
         f"the last attempt raised {error_text(error, execution.ctx.redact)}"
     )

@@ -11,6 +11,8 @@ from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.matching import Identity, digests_of
+from journal._core.jobs.running.path import check_call
 from journal._core.jobs.running.retries import Budget, is_permanent, retry_call
 from journal._core.requests import CallbackError, Steps
 from journal._format.records import StepRecord
@@ -22,14 +24,29 @@ class StepInJob:
     """A call of a step inside a job, and its `StepSupervisor`."""
 
     def __init__(
-        self, call: StepCall, spec: CallSpec, values: dict[str, Any], execution: Execution, open_call: OpenCall
+        self,
+        call: StepCall,
+        spec: CallSpec,
+        arguments: bytes | None,
+        values: dict[str, Any],
+        execution: Execution,
+        open_call: OpenCall,
+        *,
+        identity: Identity | None,
     ) -> None:
         self._call = call
         self._spec = spec
         self._execution = execution
         self._open_call = open_call
+        self._identity = identity
         self._record = execution.new_call(
-            open_call, "step", call.encoded_key, spec.name, is_keyed=spec.is_keyed, is_job_scoped=spec.is_job_scoped
+            open_call,
+            "step",
+            call.encoded_key,
+            spec.name,
+            is_keyed=spec.is_keyed,
+            arguments=arguments,
+            digests=digests_of(identity),
         )
         self._budget = Budget(execution, self._record, spec.retry)
         self._permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
@@ -37,8 +54,9 @@ class StepInJob:
     def run(self) -> Steps[Any]:
         """Return the step's result."""
         execution = self._execution
-        is_first = execution.use(self._record)
+        is_first = execution.count_use(call_id(self._record)) == 0
         yield from execution.reach(self._open_call, self._record)
+        yield from check_call(execution, self._open_call, self._spec, self._record, self._identity)
         yield from execution.take_turn(self._open_call, self._record)
         return (yield from execution.recorder.pinning_pruned(self._record, self._result(is_first)))
 
@@ -50,8 +68,8 @@ class StepInJob:
         result = execution.history.results.get(call_id(self._record))
         is_replay = result is not None and known is not None and not known.runs  # Success resets the count.
         if result is None or not is_replay:
-            result = yield from self._reach_result(is_new=known is None and is_first and not self._spec.is_shared)
-        if not (is_replay and is_first):  # A replay ignores the arguments.
+            result = yield from self._reach_result(is_new=known is None and is_first and not self._spec.is_keyed)
+        if not (is_replay and is_first):  # With `once_per`, the key alone identifies a replayed call.
             self._call.check_request(result)
         execution.note_seen(result.position)
         try:
