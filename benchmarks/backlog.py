@@ -3,6 +3,7 @@
 Most jobs are written in bulk as copies of a real one. A copy has the job's state and timer, but no effects.
 """
 
+import json
 import multiprocessing
 import re
 import time
@@ -48,7 +49,7 @@ PAGES = (
     "/bulk?action=cancel&status=parked",
     "/bulk?action=cancel&label=customer=cus-70",
     "/effects",
-    '/effect?key=["fulfil",1,"real-fail-0","charge"]',
+    "/effect?key={key}",
     "/handlers",
     "/pause?kind=effect&name=charge",
     "/limits",
@@ -154,10 +155,12 @@ def _queries(stack: ExitStack, places: list[Any]) -> dict[str, list[Callable[[],
 
         sites = [create_app(j, authorize=lambda _request: "benchmark", allow_writes=True) for j in journals]
         clients = [stack.enter_context(TestClient(site, "http://localhost")) for site in sites]
+        (charge,) = journals[0].effects(prefix=("fulfil", 1, "real-fail-0", "charge"))
         for page in PAGES:
+            url = page.format(key=json.dumps(charge.key))
             for client in clients:
-                client.get(page).raise_for_status()
-            queries[page] = [partial(client.get, page) for client in clients]
+                client.get(url).raise_for_status()
+            queries[page] = [partial(client.get, url) for client in clients]
     return queries
 
 

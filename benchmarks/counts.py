@@ -74,7 +74,7 @@ def resume(new_url: NewUrl) -> Iterator[Count]:
     """Resume a job that has a long history."""
     clock = ManualClock()
     with _polls_held_still(), contextlib.closing(App(new_url(), concurrency=1, clock=clock)) as app:
-        send = app.effect(name="send", key=lambda number: number)(lambda number: number)
+        send = app.effect(name="send")(lambda number: number)
 
         @app.handler
         def campaign(count: int) -> None:
@@ -149,8 +149,8 @@ def threads(new_url: NewUrl) -> Iterator[Count]:
     before = threading.active_count()
     with contextlib.closing(App(new_url())) as app:
 
-        @app.step(key=lambda number: number)
-        async def count_threads(number: int) -> int:  # noqa: ARG001 - used by the key
+        @app.step
+        async def count_threads(_number: int) -> int:
             await asyncio.sleep(0.2)
             return threading.active_count()
 
@@ -164,12 +164,12 @@ def threads(new_url: NewUrl) -> Iterator[Count]:
 
 
 def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
-    """Delete jobs that have slept and have a job-scope key, a shared key and a limit. Then forget them."""
+    """Delete jobs that have slept and have an effect of their own, a shared one and a limit. Then forget them."""
     clock = ManualClock()
     app = App(new_url(), concurrency=1, clock=clock, retention=60, forget_after=120)
     with _polls_held_still(), contextlib.closing(app):
         charge = app.effect(name="charge", limit=app.limit("provider", rate=(jobs, 1)))(lambda number: number)
-        mail = app.effect(name="mail", key=lambda number: number)(lambda number: number)
+        mail = app.effect(name="mail", once_per=lambda number: number)(lambda number: number)
 
         @app.handler
         def work(number: int) -> None:

@@ -263,7 +263,7 @@ class Process:
         from journal import App
 
         app, executions = App(location, concurrency=1), 20
-        send: Any = app.effect(name="send", key=lambda order: order)(_send)
+        send: Any = app.effect(name="send")(_send)
 
         @app.handler("campaigns")
         def campaign(_: int) -> None:

@@ -183,7 +183,7 @@ def test_mistaken_command_names_the_next_step(mailer: Mailer, command: Command) 
 def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: list[str], answers: str) -> None:
     shop, resolve = App(tmp_path / "shop"), ["resolve", str(tmp_path / "shop"), "--reason", "ticket 12"]
 
-    @shop.effect(key=lambda address: address)
+    @shop.effect(once_per=lambda address: address)
     def mail(address: str) -> str:
         raise TimeoutError
 

@@ -73,7 +73,7 @@ def test_secret_argument_is_rejected_at_decoration_unless_excluded() -> None:
     with contextlib.closing(App(":memory:")) as app:
         with pytest.raises(TypeError, match=r"SecretStr at \$\.password.*exclude="):
             app.effect(sign_in)
-        effect = app.effect(key=lambda user: user, exclude=["login"])(sign_in)
+        effect = app.effect(once_per=lambda user: user, exclude=["login"])(sign_in)
 
         assert effect("ann", Login(user="ann", password=SecretStr(PASSWORD))) == "ann"
         assert PASSWORD not in repr(list(app.journal.log()))

@@ -11,6 +11,7 @@ from typing import Any
 
 from journal import App, Retry
 from journal.testing import ManualClock
+from tests.support.keys import key_in_job
 
 THREE_TRIES = Retry(attempts=3, jitter=False)
 DAY = 86_400
@@ -103,6 +104,11 @@ class Service:
             results.append(self.call(self.app, "recover"))
         return results[-1]
 
+    @property
+    def charge_key(self) -> Any:
+        """The key of the default effect in the default job."""
+        return key_in_job(self.app.journal, "fulfil", "a", "charge")
+
     def record(self, key: Any) -> Any:
         return self.app.journal.record(key)
 
@@ -111,9 +117,6 @@ class Service:
 
 
 Deploy = Callable[..., Service]
-
-CHARGE = ("fulfil", 1, "a", "charge")
-"""The key of the default effect in the default job."""
 
 
 def by_order(order: Any) -> Any:

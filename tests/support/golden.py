@@ -56,7 +56,7 @@ def build_app(directory: Path) -> None:
         directory, concurrency=1, clock=lambda: START, map_size=2**20, logger=RecordingLogger(), redact=lambda _: "text"
     )  # Wording is not part of the format.
     provider = app.limit("provider", rate=(100, 1))
-    charge = app.effect(name="charge", key=lambda order: order, limit=provider)(lambda order: 6 // order)
+    charge = app.effect(name="charge", once_per=lambda order: order, limit=provider)(lambda order: 6 // order)
     quote = app.step(name="quote")(lambda order: order)
 
     app.schedule(3600, name="hourly")(lambda at: None)
@@ -98,7 +98,7 @@ def replica_rows(directory: Path) -> dict[str, str]:
 def retention_rows(directory: Path) -> dict[str, str]:
     """Let two jobs with a shared key expire in a new journal, and return its indexes and its log."""
     app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20, retention=0)
-    charge = app.effect(name="charge", key=lambda order: order)(lambda order: order)
+    charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: order)
     app.handler("orders", name="fulfil")(lambda order: [charge(order)])
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
         session = app._opener.get()

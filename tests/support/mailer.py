@@ -37,11 +37,15 @@ class Mailer:
                 raise self.failure(text)
             return text
 
-        @app.step(key=lambda to: to)
+        @app.step(once_per=lambda to: to)
         def quote(to: str, text: str) -> str:
             return text
 
-        common: Any = {"key": lambda to: to, "not_performed": ConnectionRefusedError, "retry": Retry(2, jitter=False)}
+        common: Any = {
+            "once_per": lambda to: to,
+            "not_performed": ConnectionRefusedError,
+            "retry": Retry(2, jitter=False),
+        }
         self.mail = app.effect(name="mail", on_uncertain="continue", **common)(send)
         self.actions: dict[str, Any] = {
             "mail": self.mail,

@@ -178,16 +178,16 @@ def test_later_resolution_withdraws_a_resend(mailer: Mailer) -> None:
 def test_direct_call_is_resent_from_its_stored_arguments(deploy: Any) -> None:
     service: Service = deploy()
     with pytest.raises(EffectUnresolvedError):
-        service.finish(service.effect(lambda order: 1 / 0, key=by_order)(7))
+        service.finish(service.effect(lambda order: 1 / 0, once_per=by_order)(7))
     service = deploy()
-    service.app.effect(name="charge", key=by_order)(lambda order, added: None)
+    service.app.effect(name="charge", once_per=by_order)(lambda order, added: None)
     admin = Admin(service.app.journal)
     admin.resolve(("charge", 7), LOST, resend=True, **BY)
     service.recover(0, 3_600)
     assert "no longer fit" in str(admin.attention()[0].record.error)
     admin.resolve(("charge", 7), LOST, resend=True, **BY)
     service = deploy()
-    service.effect(lambda order: order + 1, key=by_order)
+    service.effect(lambda order: order + 1, once_per=by_order)
     service.recover()
     assert service.record(("charge", 7)).proof == 8
 
@@ -220,7 +220,7 @@ def test_resend_after_clear_uses_the_new_arguments(service: Service) -> None:
         sent.append(order)
         return outcome()
 
-    handler = service.calling(service.effect(send, name="mail", key=lambda: "bob", on_uncertain="continue"))
+    handler = service.calling(service.effect(send, name="mail", once_per=lambda: "bob", on_uncertain="continue"))
     admin = Admin(service.app.journal)
     for text in ("wrong", "corrected"):
         admin.journal.clear_effect(MAIL, reason="start again")
@@ -235,7 +235,10 @@ def test_resend_after_clear_uses_the_new_arguments(service: Service) -> None:
 @pytest.mark.parametrize("options", [{"permanent": Boom}, {"on_uncertain": "raise"}])
 def test_resend_runs_if_the_parked_job_replays_the_old_outcome(service: Service, options: Any) -> None:
     send = Stub(Boom(), "sent")
-    mail, unlock = service.effect(send, name="mail", key=by_order, **options), service.effect(Stub(1), name="unlock")
+    mail, unlock = (
+        service.effect(send, name="mail", once_per=by_order, **options),
+        service.effect(Stub(1), name="unlock"),
+    )
 
     async def fulfil(order: Any) -> None:
         try:
@@ -251,7 +254,7 @@ def test_resend_runs_if_the_parked_job_replays_the_old_outcome(service: Service,
 
 
 def test_direct_call_that_a_worker_finds_not_performed_needs_an_operator(service: Service) -> None:
-    mail = service.effect(Stub(Boom(), "sent"), Stub(LOST), name="mail", key=by_order, grace=0)
+    mail = service.effect(Stub(Boom(), "sent"), Stub(LOST), name="mail", once_per=by_order, grace=0)
     with pytest.raises(EffectUnresolvedError):
         service.finish(mail("bob"))
     service.recover()

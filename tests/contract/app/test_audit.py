@@ -39,7 +39,7 @@ class Bank:
                 raise TimeoutError
             return order
 
-        common: Any = {"key": lambda order: order, "not_performed": ConnectionError, "retry": Retry(2)}
+        common: Any = {"once_per": lambda order: order, "not_performed": ConnectionError, "retry": Retry(2)}
         self.pay = app.effect(name="pay", **common)(send)
         self.refund = app.effect(name="refund", idempotent=True, grace=0, **common)(send)
         self.bill = handler_of(app, name="bill")(lambda order: self.pay(order))  # noqa: PLW0108 - a handler needs a signature
@@ -92,7 +92,7 @@ def test_effect_without_an_outcome_is_found_unless_it_is_running(bank: Bank) -> 
 
     with pytest.raises(journal.EffectUnresolvedError):
         bank.pay("unanswered-1")
-    slow = bank.app.effect(name="slow", key=lambda: 1)(take_long)
+    slow = bank.app.effect(name="slow", once_per=lambda: 1)(take_long)
     slow.audit(bank.statement)
 
     assert slow() == ["found ('pay', 'unanswered-1')"]

@@ -27,7 +27,7 @@ class Shop:
             raise TimeoutError
 
         charge.__annotations__["return"] = returns
-        self.charge = app.effect(key=lambda order: order)(charge)
+        self.charge = app.effect(once_per=lambda order: order)(charge)
 
         @app.step
         def print_receipt(receipt: Any) -> Any:

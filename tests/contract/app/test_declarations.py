@@ -14,7 +14,7 @@ from journal import (
     current_attempt,
 )
 from journal.testing import ManualClock
-from tests.support.apps import CHARGE, by_order
+from tests.support.apps import by_order
 from tests.support.stubs import Boom
 
 
@@ -36,8 +36,8 @@ async def look_up() -> None: ...
         (lambda app: app.effect(unstorable), TypeError),
         (lambda app: app.handler("orders")(unstorable), TypeError),
         (lambda app: app.effect("name"), TypeError),
-        (lambda app: app.effect(key=lambda other: 1)(by_order), TypeError),
-        (lambda app: app.effect(key="order")(by_order), TypeError),
+        (lambda app: app.effect(once_per=lambda other: 1)(by_order), TypeError),
+        (lambda app: app.effect(once_per="order")(by_order), TypeError),
         (lambda app: app.effect(exclude=["other"])(by_order), TypeError),
         (lambda app: app.effect(by_order).reconcile(lambda signal: 1), TypeError),
         (lambda app: app.effect(by_order).reconcile(look_up), TypeError),
@@ -99,7 +99,7 @@ def test_types_come_from_annotations_and_callbacks_share_the_thread(app: App) ->
 
 
 def test_unreadable_result_is_hidden_from_the_handler(app: App) -> None:
-    @app.effect
+    @app.effect(once_per=lambda: 1)
     def charge() -> int:
         return 1
 
@@ -108,7 +108,7 @@ def test_unreadable_result_is_hidden_from_the_handler(app: App) -> None:
         with contextlib.suppress(Exception):
             charge()
 
-    app.journal.effect(CHARGE, run=lambda: "text")
+    app.journal.effect(("charge", 1), run=lambda: "text")
     job = fulfil.submit(1, id="a")
     assert app.recover().parked == 1
     assert job.info().reason == "code-changed"

@@ -17,7 +17,7 @@ KEY = ("charge", 1)
 
 
 def test_call_without_key_is_rejected(service: Service) -> None:
-    with pytest.raises(RuntimeError, match="key="):
+    with pytest.raises(RuntimeError, match="once_per="):
         service.finish(service.effect(unused())(1))
     assert service.app.journal.head() == 0
 
@@ -32,7 +32,7 @@ def test_call_without_key_is_rejected(service: Service) -> None:
     ],
 )
 def test_each_call_makes_at_most_one_attempt(service: Service, options: Any, errors: Any, runs: int) -> None:
-    charge = service.effect(send := Stub(Boom()), key=by_order, **options)
+    charge = service.effect(send := Stub(Boom()), once_per=by_order, **options)
     for error in errors:
         with pytest.raises(error):
             service.finish(charge(1))
@@ -49,16 +49,16 @@ def test_recover_reconciles_from_stored_arguments_and_never_runs(
 ) -> None:
     service, send = deploy(), Stub(Boom())
     with pytest.raises(EffectUnresolvedError):
-        service.finish(service.effect(send, key=by_order)(1))
+        service.finish(service.effect(send, once_per=by_order)(1))
     service = deploy()
-    service.effect(send, lookup := Stub(answer), key=by_order)
+    service.effect(send, lookup := Stub(answer), once_per=by_order)
     service.recover(0, 0, DAY, DAY, DAY)
     assert (service.record(KEY).phase, send.count, lookup.calls) == (phase, 1, [(1,)] * lookups)
 
 
 def test_idempotent_call_is_reconciled_when_its_window_closes(service: Service) -> None:
     with pytest.raises(Boom):
-        service.finish(service.effect(Stub(Boom()), lookup := Stub("ch_1"), key=by_order, idempotent=DAY)(1))
+        service.finish(service.effect(Stub(Boom()), lookup := Stub("ch_1"), once_per=by_order, idempotent=DAY)(1))
     service.recover()
     assert lookup.count == 0
     service.recover(DAY)
@@ -66,7 +66,7 @@ def test_idempotent_call_is_reconciled_when_its_window_closes(service: Service) 
 
 
 def test_lookup_that_needs_an_excluded_argument_waits_for_the_next_call(service: Service) -> None:
-    charge = service.effect(Stub(Boom()), lookup := Stub("ch_1"), key=lambda: 1, exclude=["order"])
+    charge = service.effect(Stub(Boom()), lookup := Stub("ch_1"), once_per=lambda: 1, exclude=["order"])
     with pytest.raises(EffectUnresolvedError):
         service.finish(charge("hunter2"))
     service.recover(DAY)
@@ -77,12 +77,12 @@ def test_lookup_that_needs_an_excluded_argument_waits_for_the_next_call(service:
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_unstorable_argument_is_rejected_before_any_write(service: Service, kind: str) -> None:
     with pytest.raises(TypeError, match="exclude="):
-        service.finish(getattr(service, kind)(unused(), key=lambda: 1)(object()))
+        service.finish(getattr(service, kind)(unused(), once_per=lambda: 1)(object()))
     assert service.app.journal.head() == 0
 
 
 def test_step_that_raised_runs_again_at_the_next_call(service: Service) -> None:
-    quote = service.step(Stub(Boom(), "cheap"), key=by_order)
+    quote = service.step(Stub(Boom(), "cheap"), once_per=by_order)
     with pytest.raises(Boom):
         service.finish(quote(1))
     assert service.finish(quote(1)) == "cheap"

@@ -16,7 +16,7 @@ from journal import (
     NotPerformed,
     Retry,
 )
-from tests.support.apps import CHARGE, DAY, Crash, Deploy, Service, by_order, status
+from tests.support.apps import DAY, Crash, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import BackgroundCall, BlockingStub
 
@@ -36,16 +36,8 @@ def test_replay_returns_recorded_results_and_ignores_changed_arguments(service: 
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
-def test_second_call_without_key_is_an_error(service: Service, kind: str) -> None:
-    function = getattr(service, kind)(body := Stub(1))
-    job = service.job(function, function)
-    service.recover()
-    assert ("key=" in job.info().error, body.count) == (True, 1)
-
-
-@pytest.mark.parametrize("kind", ["effect", "step"])
 def test_key_is_shared_by_jobs_and_direct_calls_and_binds_arguments(service: Service, kind: str) -> None:
-    function = getattr(service, kind)(body := Stub("x"), key=lambda: ("shared", 1))
+    function = getattr(service, kind)(body := Stub("x"), once_per=lambda: ("shared", 1))
     assert service.finish(function(1)) == "x"
     handler = service.calling(function, function)
     same, different = handler.submit(1, id="a"), handler.submit(2, id="b")
@@ -55,7 +47,7 @@ def test_key_is_shared_by_jobs_and_direct_calls_and_binds_arguments(service: Ser
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_only_the_first_call_of_a_replay_skips_the_argument_check(service: Service, kind: str) -> None:
-    function = getattr(service, kind)(Stub("x"), key=lambda: 1)
+    function = getattr(service, kind)(Stub("x"), once_per=lambda: 1)
     job = service.job(function, service.nap, lambda _: function(2))
     service.recover(0, DAY)
     assert status(job) == ("parked", "conflict")
@@ -104,8 +96,8 @@ def test_permanent_failure_is_repeated_only_after_resolve(service: Service, idem
     service.recover()
     job.retry()
     service.recover()
-    assert (status(job), job.info().key, send.count) == (("parked", "failed"), CHARGE, 1)
-    service.resolve(CHARGE, NotPerformed())
+    assert (status(job), job.info().key, send.count) == (("parked", "failed"), service.charge_key, 1)
+    service.resolve(service.charge_key, NotPerformed())
     service.recover()
     assert job.result(0) == "ch_1"
 
@@ -139,7 +131,11 @@ def test_failed_lookups_have_their_own_budget(service: Service, option: str) -> 
 def test_last_run_is_reconciled_but_not_repeated(service: Service) -> None:
     job = service.job(service.effect(send := Stub(Boom()), Stub(NotPerformed())))
     service.recover(*[DAY] * 5)
-    assert (status(job), send.count, service.record(CHARGE).phase) == (("parked", "retries-exhausted"), 3, "failed")
+    assert (status(job), send.count, service.record(service.charge_key).phase) == (
+        ("parked", "retries-exhausted"),
+        3,
+        "failed",
+    )
 
 
 def test_interrupted_runs_count(service: Service) -> None:
@@ -165,9 +161,9 @@ def test_resolving_or_clearing_an_uncertain_effect_resumes_its_job(service: Serv
     with pytest.raises(JobParkedError, match="uncertain"):
         service.call(job, "result")
     if outcome is None:
-        service.app.journal.clear_effect(CHARGE, reason="checked")
+        service.app.journal.clear_effect(service.charge_key, reason="checked")
     else:
-        service.resolve(CHARGE, outcome)
+        service.resolve(service.charge_key, outcome)
     service.recover()
     assert job.result(0) == result
 
@@ -180,8 +176,8 @@ def test_resolve_and_repeat_just_before_parking_is_not_lost(service: Service, op
         try:
             return await charge(order)
         except (EffectUncertainError, EffectFailedError):
-            service.resolve(CHARGE, NotPerformed())
-            service.app.journal.effect(CHARGE, run=lambda: "repeated")
+            service.resolve(service.charge_key, NotPerformed())
+            service.app.journal.effect(service.charge_key, run=lambda: "repeated")
             raise
 
     job = service.job(fulfil)
@@ -196,7 +192,7 @@ def test_resolve_just_before_parking_is_not_lost(service: Service) -> None:
         try:
             return await charge(order)
         except EffectUncertainError:
-            service.resolve(CHARGE, Accepted("found"))
+            service.resolve(service.charge_key, Accepted("found"))
             raise
 
     job = service.job(fulfil)
@@ -226,7 +222,7 @@ def test_outcome_that_a_job_acted_on_survives_resolve(
 
     service.job(attempt, service.nap)
     service.recover()
-    service.resolve(CHARGE, outcome)
+    service.resolve(service.charge_key, outcome)
     assert (service.recover(DAY).completed, seen, send.count) == (1, [expected] * 2, 1)
 
 
@@ -252,7 +248,7 @@ def test_code_inside_an_effect_is_outside_the_job(service: Service) -> None:
 
 
 def test_key_in_flight_elsewhere_suspends_the_job(service: Service) -> None:
-    charge = service.effect(send := BlockingStub(), key=by_order)
+    charge = service.effect(send := BlockingStub(), once_per=by_order)
     job, direct = service.job(charge), BackgroundCall(lambda: service.finish(charge(1)))
     send.wait_until_entered()
     service.recover(0, DAY)

@@ -169,17 +169,17 @@ def erase_and_vacuum(mailer: Mailer, handler: str, job_id: str) -> None:
 def test_nested_calls_are_erased_with_their_caller_and_do_not_run_again(mailer: Mailer, caller: str) -> None:
     app = mailer.app
 
-    @app.step(key=lambda user: user)
+    @app.step(once_per=lambda user: user)
     def validate(user: str) -> None:
         raise ValueError(MARKER)
 
-    @app.step(key=lambda user: user)
+    @app.step(once_per=lambda user: user)
     def register(user: str) -> None:
         with contextlib.suppress(ValueError):
             validate(user)
         mailer.mail(user, mailer.actions["quote"](user, MARKER))
 
-    @app.effect(key=lambda user: user)
+    @app.effect(once_per=lambda user: user)
     def enrol(user: str) -> None:
         register(user)
 
@@ -215,11 +215,11 @@ def test_nested_calls_are_erased_with_their_caller_and_do_not_run_again(mailer: 
 def test_calls_of_a_lookup_are_erased(mailer: Mailer, caller: str) -> None:
     app = mailer.app
 
-    @app.effect(key=lambda user: user)
+    @app.effect(once_per=lambda user: user)
     async def enrol(user: str) -> str:
         raise TimeoutError
 
-    @app.step(key=lambda user: user)
+    @app.step(once_per=lambda user: user)
     async def search(user: str) -> str:
         return MARKER
 
@@ -269,7 +269,7 @@ def test_reused_nested_result_is_erased_once_no_job_needs_it_and_its_link_expire
 def test_result_that_a_nested_call_of_an_unfinished_job_needs_is_not_erased(mailer: Mailer) -> None:
     app, errors = mailer.app, [ConnectionError()]
 
-    @app.step(key=lambda user: user)
+    @app.step(once_per=lambda user: user)
     def register(user: str) -> str:
         proof: str = mailer.mail(user, "hello")
         if errors:

@@ -17,6 +17,7 @@ from journal.admin import Admin, Applied, LimitStatus
 from journal.testing import ManualClock
 from tests.support.apps import Service
 from tests.support.incident import Collector, handler_of
+from tests.support.keys import key_in_job
 from tests.support.mailer import BY
 from tests.support.threads import wait_until
 
@@ -64,7 +65,7 @@ def test_errors_with_other_words_or_types_form_other_groups(app: App) -> None:
 
 def test_status_names_the_worker_of_each_running_job_and_call(app: App) -> None:
     release, admin = threading.Event(), Admin(app.journal)
-    charge = app.effect(name="charge", key=lambda order: order)(lambda order: release.wait(30))
+    charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: release.wait(30))
     app.handler(name="work")(charge).submit(7, id="a")
 
     with app.worker(concurrency=2):
@@ -175,7 +176,7 @@ def test_job_has_one_traceback_for_each_failed_attempt(service: Service) -> None
 def test_effect_has_the_tracebacks_of_its_attempts(collector: Collector) -> None:
     collector.park("a")
 
-    found = collector.admin.tracebacks(("collect", 1, "a", "charge"))
+    found = collector.admin.tracebacks(key_in_job(collector.app.journal, "collect", "a", "charge"))
 
     assert ["in request_payment" in each.text for each in found] == [True, True]
     assert found == collector.admin.job("collect", "a").tracebacks
@@ -188,7 +189,7 @@ def test_diverged_job_shows_both_calls_until_the_change_is_accepted(collector: C
     detail = admin.job("collect", "a")
     assert detail.missing_call is not None
     assert detail.new_call is not None
-    assert (detail.missing_call.name, detail.new_call.key) == ("charge", ("collect", 1, "a", "debit"))
+    assert (detail.missing_call.name, detail.new_call.name) == ("charge", "debit")
     assert detail.missing_call.arguments == detail.new_call.arguments == {"invoice": detail.operation}
 
     assert admin.apply(admin.preview("retry"), accept_changes=True, **BY) == Applied(1, 0)
@@ -471,6 +472,6 @@ def test_check_resolve_raises_like_resolve_and_changes_nothing(collector: Collec
     collector.app.close()
 
     with journal.open(collector.location, readonly=True) as j:
-        Admin(j).check_resolve(("collect", 1, "lost", "charge"), LOST, resend=True)
+        Admin(j).check_resolve(key_in_job(j, "collect", "lost", "charge"), LOST, resend=True)
         with pytest.raises(EffectConflictError, match="is accepted"):
-            Admin(j).check_resolve(("collect", 1, "paid", "charge"), LOST)
+            Admin(j).check_resolve(key_in_job(j, "collect", "paid", "charge"), LOST)

@@ -16,7 +16,7 @@ from journal import (
     JobNotFoundError,
     NotPerformed,
 )
-from tests.support.apps import CHARGE, DAY, Crash, Deploy, Service, by_order, status
+from tests.support.apps import DAY, Crash, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub
 
@@ -132,7 +132,7 @@ def test_cancel_records_the_running_effect_and_starts_nothing_else(service: Serv
         service.effect(lambda _: job.cancel("late")), getattr(service, kind)(ship := unused(), name="ship")
     )
     service.recover()
-    assert (status(job), service.record(CHARGE).phase, ship.count) == (("cancelled", "late"), "accepted", 0)
+    assert (status(job), service.record(service.charge_key).phase, ship.count) == (("cancelled", "late"), "accepted", 0)
 
 
 def test_cancelled_job_holds_its_queue_until_its_effect_ends(service: Service) -> None:
@@ -155,7 +155,7 @@ def test_open_intent_of_a_finished_job_is_reconciled(service: Service, is_cancel
     if is_cancelled:
         job.cancel()
     service.recover(DAY)
-    assert (service.record(CHARGE).phase, send.count) == ("failed", 1)
+    assert (service.record(service.charge_key).phase, send.count) == ("failed", 1)
 
 
 @pytest.mark.parametrize("change", [{"name": "pay"}, {"key": by_order}])
@@ -248,7 +248,7 @@ def test_lookup_hook_surrounds_only_background_lookups(service: Service) -> None
         yield
         seen.append("after")
 
-    charge = service.effect(Stub(Boom()), seen.append, key=lambda order: order, grace=0)
+    charge = service.effect(Stub(Boom()), seen.append, once_per=lambda order: order, grace=0)
     with pytest.raises(EffectUnresolvedError):
         service.finish(charge("order-7"))
     service.job(service.nap)

@@ -16,7 +16,7 @@ from tests.support.stubs import Boom, RecordingLogger, Stub
 @pytest.mark.parametrize("outcome", [1, Boom()])
 def test_changed_key_parks_the_job_instead_of_repeating_the_effect(service: Service, outcome: Any) -> None:
     send, today = Stub(outcome), Stub("Monday", "Tuesday", "Monday")
-    job = service.job(service.effect(send, Stub(1), key=lambda order: (order, today())), service.nap)
+    job = service.job(service.effect(send, Stub(1), once_per=lambda order: (order, today())), service.nap)
     service.recover(0, DAY)
     assert (status(job), job.info().key) == (("parked", "conflict"), ("charge", 1, "Monday"))
     job.retry()
@@ -26,7 +26,9 @@ def test_changed_key_parks_the_job_instead_of_repeating_the_effect(service: Serv
 
 def test_key_may_change_if_the_effect_was_not_performed(service: Service) -> None:
     version = Stub(1, 2)
-    job = service.job(service.effect(Stub(Boom(), "sent"), key=lambda order: (order, version()), not_performed=Boom))
+    job = service.job(
+        service.effect(Stub(Boom(), "sent"), once_per=lambda order: (order, version()), not_performed=Boom)
+    )
     service.recover(0, DAY)
     assert job.info().result == "sent"
 
@@ -73,7 +75,7 @@ def test_errors_give_the_fix_for_an_app(app: Any) -> None:
     with pytest.raises(TypeError, match=r"job's id.*str\(\)"):
         handler.submit(1, id=7)
     with pytest.raises(TypeError, match="annotation"):
-        app.step(name="delay", key=by_order)(lambda order: timedelta(order))(1)  # noqa: PLW0108 - names the argument
+        app.step(name="delay", once_per=by_order)(lambda order: timedelta(order))(1)  # noqa: PLW0108 - names the argument
 
 
 def test_new_wait_with_a_negative_duration_records_no_deadline(service: Service) -> None:

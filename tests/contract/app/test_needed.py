@@ -97,7 +97,7 @@ def test_retention_keeps_the_operation_of_a_low_level_effect(app: App, clock: Ma
 def test_step_inside_an_effect_of_an_unfinished_job_is_not_pruned(app: App, clock: ManualClock) -> None:
     failures = [NotPerformed("busy")]
 
-    @app.step(key=lambda user: user)
+    @app.step(once_per=lambda user: user)
     def find_customer(user: str) -> str:
         return "cus_1"
 

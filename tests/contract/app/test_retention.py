@@ -63,8 +63,8 @@ class Shop:
         self.runs: list[tuple[str, int]] = []
         self.failure: type[Exception] | None = None
         self.charge = app.effect(name="charge")(self.function("charge"))
-        self.mail = app.effect(name="mail", key=by_order)(self.function("mail"))
-        self.quote = app.step(name="quote", key=by_order)(self.function("quote"))
+        self.mail = app.effect(name="mail", once_per=by_order)(self.function("mail"))
+        self.quote = app.step(name="quote", once_per=by_order)(self.function("quote"))
 
     def function(self, name: str) -> Callable[[int], int]:
         def run(order: int) -> int:
@@ -259,7 +259,7 @@ def test_jobs_of_one_operation_expire_separately(shop: Shop) -> None:
 def test_jobs_of_a_retired_handler_expire_but_not_those_of_another_app(open_shop: OpenShop) -> None:
     other, shop = open_shop(retention=None, forget_after=None), open_shop()
     submit(other.handler(), "a", "b")
-    other.app.effect(name="other", key=by_order)(by_order)(1)
+    other.app.effect(name="other", once_per=by_order)(by_order)(1)
     other.recover()
 
     shop.recover(MONTH)
@@ -503,7 +503,7 @@ def test_failure_that_a_job_has_handled_expires(shop: Shop) -> None:
 
 def test_shared_idempotent_effect_of_a_cancelled_job_stays_retryable_until_forget_after(shop: Shop) -> None:
     own = shop.app.effect(name="own", idempotent=True)(shop.function("own"))
-    shared = shop.app.effect(name="shared", key=by_order, idempotent=DAY)(shop.function("shared"))
+    shared = shop.app.effect(name="shared", once_per=by_order, idempotent=DAY)(shop.function("shared"))
     shop.failure = TimeoutError
     jobs = [*submit(shop.handler(own, "own"), "own"), *submit(shop.handler(shared, "shared"), "shared")]
     shop.recover()

@@ -16,7 +16,7 @@ from journal import (
 from journal._core.operator import resolution
 from journal._store import OwnerStatus, Row
 from journal.admin import Admin
-from tests.support.apps import CHARGE, DAY, Deploy, Service, by_order, status
+from tests.support.apps import DAY, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -110,7 +110,7 @@ def test_success_after_an_operator_declared_it_not_performed_parks_the_job(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(resolution, "running_owner", lambda *_: ())  # as for a silent owner after its `run_timeout`
-    job = service.job(service.effect(send := Stub(lambda _: service.resolve(CHARGE, NotPerformed()))))
+    job = service.job(service.effect(send := Stub(lambda _: service.resolve(service.charge_key, NotPerformed()))))
     service.recover(0, DAY)
     assert (status(job), send.count) == (("parked", "uncertain"), 1)
 

@@ -17,7 +17,7 @@ from journal import (
 from journal._format.records import HandlerRow
 from journal._runtime.async_driver import AsyncDriver
 from journal._store import encode
-from tests.support.apps import CHARGE, DAY, Crash, Deploy, Service, by_order, status
+from tests.support.apps import DAY, Crash, Deploy, Service, by_order, status
 from tests.support.journals import data_file
 from tests.support.stubs import Boom, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
@@ -54,7 +54,7 @@ def test_shutdown_records_the_running_effect_and_suspends_at_the_next(service: S
         stopping.result()
     send.open()
     stopping.result()
-    wait_until(lambda: service.record(CHARGE).phase == "accepted")
+    wait_until(lambda: service.record(service.charge_key).phase == "accepted")
     assert (status(job), job.info().failures, ship.count) == (("pending", None), 0, 0)
     assert (service.recover().completed, send.count, ship.count) == (1, 1, 1)
 
@@ -216,7 +216,7 @@ def test_failing_branch_lets_running_effects_finish(
 def test_handler_may_catch_a_failure_from_gather(app: App) -> None:
     caught = asyncio.Event()
 
-    @app.effect(key=by_order, permanent=Boom)
+    @app.effect(once_per=by_order, permanent=Boom)
     async def charge(order: Any) -> Any:
         if order == 1:
             raise Boom
@@ -244,7 +244,7 @@ def test_call_that_is_overtaken_by_an_equal_call_joins_it(app: App, monkeypatch:
         has_read.set()
         return answer
 
-    @app.effect(key=by_order)
+    @app.effect(once_per=by_order)
     async def charge(order: Any) -> None:
         started.set()
         await has_read.wait()

@@ -111,7 +111,7 @@ def test_body_that_never_started_runs_after_a_fix(path: Path, body: Any, idempot
 
 
 def test_body_that_ran_and_returned_a_coroutine_has_an_unknown_outcome(app: App) -> None:
-    @app.effect(key=lambda: 1)
+    @app.effect(once_per=lambda: 1)
     @blocking
     async def charge() -> Any:
         return send_async(1)
@@ -149,7 +149,7 @@ def test_generator_function_is_rejected_before_anything_is_written(app: App, fun
 
 @pytest.mark.parametrize("function", [Sender(), functools.partial(Sender().__call__)])
 def test_string_annotations_of_any_callable_are_resolved(app: App, function: Any) -> None:
-    assert app.effect(name="send", key=lambda: 1)(function)([1]) == [1]
+    assert app.effect(name="send", once_per=lambda: 1)(function)([1]) == [1]
 
 
 def test_error_hook_that_never_started_is_logged(path: Path) -> None:

@@ -15,7 +15,7 @@ from tests.support.stubs import Stub
 
 def inbox(site: Site) -> Any:
     """Declare a handler that adds each value that it receives to `site.done`."""
-    note = site.app.step(name="note", key=lambda number: number, scope="job")
+    note = site.app.step(name="note")
 
     @note
     def receive(number: int, value: Any) -> None:

@@ -101,7 +101,7 @@ def test_job_that_waits_for_two_limits_continues_when_both_have_room(site: Site,
 def test_delayed_call_keeps_trying_while_another_branch_works(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    mail = site.async_effect("mail", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))
+    mail = site.async_effect("mail", limit=app.limit("provider", rate=(1, 10)))
     monkeypatch.setattr(calls, "block_delayed", refusals := Stub(calls.block_delayed))
 
     @app.step
@@ -178,7 +178,7 @@ def test_direct_step_finishes_although_its_caller_is_cancelled(site: Site, app: 
     async def cancel_and_call_again() -> str:
         has_started, may_finish = asyncio.Event(), asyncio.Event()
 
-        @app.step(key=lambda order: order)
+        @app.step(once_per=lambda order: order)
         async def quote(order: int) -> str:
             site.done.append("quote")
             has_started.set()

@@ -61,7 +61,7 @@ def test_traceback_is_bounded(site: Site, app: App) -> None:
 def test_error_hook_sees_direct_calls_and_cannot_change_the_outcome(site: Site, app: App) -> None:
     hook = Stub(ValueError("the tracker is down"))
     app.on_error(lambda error, job: hook(error, job))
-    charge = app.effect(name="charge", key=lambda order: order)(lambda order: fail())
+    charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: fail())
 
     with pytest.raises(EffectUnresolvedError):
         charge(1)
@@ -100,7 +100,7 @@ def test_retry_runs_a_failed_step_again_unless_the_handler_went_on(site: Site, a
 
 
 def test_direct_step_raises_its_permanent_failure(app: App) -> None:
-    answer = app.step(name="answer", key=lambda question: question, permanent=Boom)(lambda question: fail())
+    answer = app.step(name="answer", once_per=lambda question: question, permanent=Boom)(lambda question: fail())
     with pytest.raises(EffectFailedError):
         answer(1)
 
@@ -187,15 +187,6 @@ def test_exhausted_effect_raises_only_if_it_certainly_did_not_happen(
     assert send.count <= 2
 
 
-def test_repeated_call_without_a_key_parks_at_once_and_recommends_a_job_scope(site: Site, app: App) -> None:
-    mail = site.effect("mail")
-    job = app.handler(name="work")(lambda _: [mail(), mail()]).submit(1, id="a")
-    site.recover()
-
-    assert (status(job), job.info().failures, site.done) == (("parked", "failed"), 0, ["mail"])
-    assert "scope='job'" in job.info().error
-
-
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_misuse_inside_a_call_parks_at_once(site: Site, app: App, kind: str) -> None:
     body = Stub(lambda: app.sleep("nap", 1))
@@ -213,29 +204,9 @@ def test_handler_result_that_cannot_be_stored_parks_at_once(site: Site, app: App
     assert status(job) == ("parked", "failed")
 
 
-def test_job_scope_keeps_the_keys_of_jobs_apart(site: Site, app: App) -> None:
-    codes = iter(range(9))
-    new_code = app.step(name="new_code", key=lambda number: number, scope="job")(lambda number: next(codes))
-    mail = site.effect("mail", key=lambda order: order, scope="job")
-
-    @app.handler
-    def sign_up(user: str) -> list[int]:
-        mail("welcome")
-        return [new_code(0), new_code(1), new_code(0)]
-
-    ann, bob = sign_up.submit_all([("ann", "ann"), ("bob", "bob")])
-    site.run()
-    assert (ann.result(0), bob.result(0)) == ([0, 1, 0], [2, 3, 2])
-    assert app.journal.record(("sign_up", 1, "bob", "mail", "welcome"))
-    with pytest.raises(RuntimeError, match="outside a job"):
-        mail("welcome")
-
-
 @pytest.mark.parametrize(
     "decorator,options,error,text",
     [
-        ("effect", {"scope": "job"}, ValueError, "requires key="),
-        ("step", {"scope": "tenant"}, ValueError, "'tenant'"),
         ("effect", {"on_exhausted": "ignore"}, ValueError, "'ignore'"),
         ("step", {"run_timeout": 0}, ValueError, "run_timeout"),
         ("step", {"permanent": "ValueError"}, TypeError, "permanent"),
@@ -258,7 +229,7 @@ def test_bad_option_raises_at_decoration(decorator: str, options: Any, error: ty
 def test_exception_from_a_nested_call_proves_nothing(site: Site, app: App, kind: str, error: Exception) -> None:
     refuse = Stub(error)
     declare: Any = partial(app.effect, idempotent=True) if kind == "effect" else app.step
-    notify = declare(name="notify", key=lambda: 1)(lambda: refuse())
+    notify = declare(name="notify", once_per=lambda: 1)(lambda: refuse())
 
     @app.effect(not_performed=ConnectionRefusedError, permanent=KeyError)
     def charge() -> None:
@@ -272,11 +243,11 @@ def test_exception_from_a_nested_call_proves_nothing(site: Site, app: App, kind:
 
 
 def test_exception_from_a_nested_async_effect_proves_nothing(site: Site, app: App) -> None:
-    @app.effect(key=lambda: 1)
+    @app.effect(once_per=lambda: 1)
     async def notify() -> None:
         raise NotPerformed
 
-    @app.effect(key=lambda: 1)
+    @app.effect(once_per=lambda: 1)
     async def charge() -> None:
         await notify()
 
@@ -296,7 +267,7 @@ def test_exception_from_a_step_in_a_lookup_is_a_failed_lookup(site: Site, app: A
 def test_exception_object_that_is_raised_again_still_proves_that_nothing_happened(app: App) -> None:
     refusal = NotPerformed()
     send = Stub(refusal, refusal, "sent")
-    charge = app.effect(name="charge", key=lambda: 1)(lambda: send())
+    charge = app.effect(name="charge", once_per=lambda: 1)(lambda: send())
     for _ in range(2):
         with pytest.raises(NotPerformed):
             charge()

@@ -48,7 +48,9 @@ def test_rate_limit_spreads_starts_in_order(site: Site, app: App, kind: str) -> 
 
 def test_high_rate_holds_in_every_window(site: Site) -> None:
     app = site.deploy(wait_timeout=0)
-    send = app.step(name="send", key=lambda number: number, limit=app.limit("provider", rate=(70, 1)))(lambda number: 0)
+    send = app.step(name="send", once_per=lambda number: number, limit=app.limit("provider", rate=(70, 1)))(
+        lambda number: 0
+    )
     starts = []
     for number in range(200):
         site.clock.advance(0.01)
@@ -80,7 +82,7 @@ def test_woken_job_whose_commit_was_overtaken_tries_again_at_once(site: Site, ap
             send(order)
             site.clock.advance(1)
 
-    send = site.effect("send", key=lambda order: order, limit=app.limit("provider", rate=(2, 1)))
+    send = site.effect("send", once_per=lambda order: order, limit=app.limit("provider", rate=(2, 1)))
     app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2), ("3", 3)])
     site.recover()
     races.before(permits.Permit, "taker", overtake)
@@ -220,7 +222,7 @@ def test_raised_bound_wakes_the_waiting_jobs(site: Site) -> None:
 def test_async_branches_take_turns_under_a_limit(site: Site, app: App) -> None:
     running = []
 
-    @app.effect(key=lambda number: number, limit=app.limit("provider", concurrency=2))
+    @app.effect(limit=app.limit("provider", concurrency=2))
     async def send(number: int) -> int:
         running.append(number)
         await asyncio.sleep(0.002)
@@ -240,7 +242,7 @@ def test_async_branches_take_turns_under_a_limit(site: Site, app: App) -> None:
 @pytest.mark.parametrize("kind", ["effect", "step"])
 def test_direct_call_raises_when_the_limit_stays_full(site: Site, kind: str) -> None:
     app = site.deploy(wait_timeout=0)
-    send = getattr(app, kind)(name="send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
+    send = getattr(app, kind)(name="send", once_per=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
         lambda order: order
     )
     assert send(1) == send(1) == 1
@@ -254,7 +256,9 @@ def test_direct_call_raises_when_the_limit_stays_full(site: Site, kind: str) -> 
 def test_direct_call_waits_for_a_slot(site: Site, app: App) -> None:
     first = BlockingStub(1)
     body = Stub(first, 2)
-    send = app.effect(name="send", key=lambda order: order, limit=app.limit("one", concurrency=1))(lambda order: body())
+    send = app.effect(name="send", once_per=lambda order: order, limit=app.limit("one", concurrency=1))(
+        lambda order: body()
+    )
     holder = BackgroundCall(lambda: send(1))
     first.wait_until_entered()
     waiter = BackgroundCall(lambda: send(2))
@@ -308,7 +312,7 @@ def test_retry_after_from_a_lookup_proves_nothing(site: Site, app: App, last: An
 def test_retry_after_in_a_direct_call_holds_later_calls(site: Site) -> None:
     app = site.deploy(wait_timeout=0)
     answers = Stub(RetryAfter(30), "sent")
-    send = app.effect(name="send", key=lambda order: order)(lambda order: answers())
+    send = app.effect(name="send", once_per=lambda order: order)(lambda order: answers())
     with pytest.raises(RetryAfter):
         send(1)
     with pytest.raises(LimitExceededError, match="send"):
@@ -319,7 +323,7 @@ def test_retry_after_in_a_direct_call_holds_later_calls(site: Site) -> None:
 
 def test_background_lookup_obeys_limits_and_retry_after(site: Site, app: App) -> None:
     find = Stub(RetryAfter(100), "found")
-    send = app.effect(name="send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
+    send = app.effect(name="send", once_per=lambda order: order, limit=app.limit("provider", rate=(1, 10)))(
         lambda order: 1 / 0
     )
     send.reconcile(lambda: [site.done.append(seconds(site)), find()])
@@ -411,7 +415,7 @@ def test_job_waits_for_a_paused_effect_while_lookups_continue(site: Site, has_li
     app = site.deploy(wait_timeout=0)
     send, find = Stub(TimeoutError(), "sent"), Stub(NotPerformed())
     limit = app.limit("provider", concurrency=1) if has_limit else None
-    charge = app.effect(name="charge", key=lambda order: order, limit=limit)(lambda order: send())
+    charge = app.effect(name="charge", once_per=lambda order: order, limit=limit)(lambda order: send())
     charge.reconcile(lambda: find())
     job = app.handler(name="work")(lambda order: charge(order)).submit(1, id="a")
     site.recover()
@@ -457,7 +461,7 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
 def test_slot_is_freed_again_if_a_failover_has_lost_its_release(cluster: Site) -> None:
     app, url, running = cluster.deploy(wait_timeout=0), str(cluster.location), BlockingStub()
 
-    @app.step(key=lambda name: name, limit=app.limit("two", concurrency=2))
+    @app.step(once_per=lambda name: name, limit=app.limit("two", concurrency=2))
     def fetch(name: str) -> None:
         if name == "slow":
             running()
@@ -483,7 +487,7 @@ def test_slot_is_freed_again_if_a_failover_has_lost_its_release(cluster: Site) -
 
 def test_direct_call_does_not_overtake_a_job_that_no_worker_has_woken(site: Site) -> None:
     app = site.deploy(wait_timeout=0)
-    send = site.effect("send", key=lambda order: order, limit=app.limit("provider", rate=(1, 10)))
+    send = site.effect("send", once_per=lambda order: order, limit=app.limit("provider", rate=(1, 10)))
     app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
     site.recover()
     site.clock.advance(10)
@@ -497,7 +501,7 @@ def test_retry_after_holds_a_step_before_the_server_is_asked_again(
 ) -> None:
     monkeypatch.setattr(permits, "POLL_SECONDS", DAY)
     body = Stub(RetryAfter(60))
-    quote = cluster.deploy(wait_timeout=0).step(name="quote", key=lambda order: order)(lambda order: body())
+    quote = cluster.deploy(wait_timeout=0).step(name="quote", once_per=lambda order: order)(lambda order: body())
     with pytest.raises(RetryAfter):
         quote(1)
 
@@ -535,7 +539,7 @@ def test_handler_frees_its_slot_in_a_limit_when_it_completes(site: Site, app: Ap
 def test_job_that_retries_gets_in_line_for_a_limit_behind_earlier_ones(site: Site, app: App) -> None:
     prepare = Stub(Boom(), None)
 
-    @app.effect(key=lambda name: name, limit=app.limit("provider", rate=(1, 100)))
+    @app.effect(limit=app.limit("provider", rate=(1, 100)))
     def send(name: str) -> None:
         site.done.append(name)
 
@@ -572,7 +576,7 @@ def test_worker_learns_of_a_free_slot_in_a_limit_without_polling(app: App, monke
     monkeypatch.setattr(services, "POLL_SECONDS", DAY)
     provider = BlockingStub()
 
-    @app.effect(key=lambda order: order, limit=app.limit("one", concurrency=1))
+    @app.effect(once_per=lambda order: order, limit=app.limit("one", concurrency=1))
     def send(order: int) -> Any:
         return provider()
 

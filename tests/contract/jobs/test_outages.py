@@ -23,12 +23,11 @@ from journal import (
 from journal._store import OwnerStatus
 from journal.app.worker.services import Services
 from tests.support.apps import Crash
+from tests.support.keys import key_in_job
 from tests.support.postgres import free_port
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import RecordingLogger, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
-
-CHARGE = ("fulfil", 1, "a", "charge")
 
 
 def restore(site: Site, backup: Path) -> None:
@@ -143,7 +142,7 @@ def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
     site: Site, app: App, tmp_path: Path, has_happened: bool
 ) -> None:
     times: list[int] = []
-    charge = app.effect(name="charge", key=lambda order: order, grace=60)(lambda order: times.append(site.clock()))
+    charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: times.append(site.clock()))
     charge.reconcile(lambda: "found" if times else None)
     tool = app.step(name="tool")(lambda order: charge(order))
     job = app.handler(name="fulfil")(lambda order: tool(order)).submit(1, id="a")
@@ -167,7 +166,7 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
     site: Site, app: App, tmp_path: Path, caller: str, is_confirmed: bool
 ) -> None:
     send = Stub(TimeoutError(), "sent")
-    charge = app.effect(name="charge", key=lambda order: order, grace=60)(lambda order: send())
+    charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: send())
     find = Stub(NotPerformed())
     charge.reconcile(lambda: find())
     tool = app.step(name="tool")(lambda order: charge(order))
@@ -231,6 +230,10 @@ def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options:
         cluster.admin.resume("handler", "fulfil", **BY)
 
 
+def charge_key(cluster: Site) -> Any:
+    return key_in_job(cluster.app.journal, "fulfil", "a", "charge")
+
+
 def test_late_success_settles_an_uncertain_effect_and_wakes_its_job(cluster: Site) -> None:
     with cut_off(cluster) as job:
         cluster.recover()
@@ -257,7 +260,7 @@ def test_late_failure_leaves_an_effect_to_the_operator_if_its_job_went_on(cluste
 def test_late_failure_does_not_override_an_operator(cluster: Site) -> None:
     with cut_off(cluster, result=NotPerformed()) as job:
         cluster.recover()
-        cluster.admin.resolve(CHARGE, Uncertain(), **BY)
+        cluster.admin.resolve(charge_key(cluster), Uncertain(), **BY)
         cluster.recover()
     cluster.run()
     assert status(job) == ("parked", "uncertain")
@@ -267,25 +270,25 @@ def test_job_that_went_on_keeps_the_outcome_that_it_saw(cluster: Site) -> None:
     with cut_off(cluster, on_uncertain="continue") as job:
         cluster.recover()
     cluster.run()
-    assert (job.result(0), cluster.app.journal.record(CHARGE).proof) == (None, "first")
+    assert (job.result(0), cluster.app.journal.record(charge_key(cluster)).proof) == (None, "first")
 
 
 def test_late_success_does_not_override_an_operator(cluster: Site) -> None:
     with cut_off(cluster) as job:
         cluster.recover()
-        cluster.admin.resolve(CHARGE, Uncertain(), **BY)
+        cluster.admin.resolve(charge_key(cluster), Uncertain(), **BY)
     cluster.run()
     assert status(job) == ("parked", "uncertain")
     with pytest.raises(EffectConflictError, match="an attempt succeeded"):
-        position = cluster.app.journal.record(CHARGE).position
-        cluster.app.journal.resolve(CHARGE, NotPerformed(), expected_position=position, reason="a guess")
+        position = cluster.app.journal.record(charge_key(cluster)).position
+        cluster.app.journal.resolve(charge_key(cluster), NotPerformed(), expected_position=position, reason="a guess")
 
 
 def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> None:
     with cut_off(cluster, Stub(NotPerformed()), run_timeout=10) as job:
         cluster.admin.pause("effect", "charge", **BY)
         cluster.recover(after=11)
-        assert cluster.app.journal.record(CHARGE).phase == "failed"
+        assert cluster.app.journal.record(charge_key(cluster)).phase == "failed"
     cluster.admin.resume("effect", "charge", **BY)
     cluster.run()
     assert job.result(0) == "first"
@@ -341,20 +344,20 @@ def test_late_failure_of_an_effect_that_ran_again_is_no_duplicate(cluster: Site)
 def test_attempt_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site, run_timeout: Any) -> None:
     with cut_off(cluster, run_timeout=run_timeout):
         with pytest.raises(EffectInFlightError, match="journal owners retire"):
-            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+            cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
         if run_timeout:
             cluster.clock.advance(run_timeout)
-            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+            cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
 
 
 def test_uncertain_effect_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site) -> None:
     with cut_off(cluster):
         cluster.recover()
         with pytest.raises(EffectInFlightError, match="journal owners retire"):
-            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+            cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
         reconnected = mock.patch.object(cluster.app.journal._store, "owner_status", Stub(OwnerStatus(1)))
         with reconnected, pytest.raises(EffectInFlightError, match="is in flight"):
-            cluster.admin.resolve(CHARGE, NotPerformed(), **BY)
+            cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
 
 
 def test_only_the_jobs_of_the_dead_worker_are_taken_over(cluster: Site) -> None:

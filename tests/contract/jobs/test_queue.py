@@ -261,7 +261,7 @@ def test_cancelled_job_holds_its_order_value_until_its_effect_is_settled(site: S
 
 def test_cancelled_job_holds_its_order_value_for_the_grace_period_at_most(site: Site, app: App) -> None:
     send = Stub(TimeoutError(), None)
-    charge = app.effect(name="charge", key=lambda order: order, idempotent=True, grace=600)(lambda order: send())
+    charge = app.effect(name="charge", once_per=lambda order: order, idempotent=True, grace=600)(lambda order: send())
     first, second = submit_each(app.handler(name="work", ordered_by=lambda _: 0)(lambda order: charge(order)), 1, 2)
     site.recover()
     first.cancel()

@@ -90,7 +90,7 @@ def test_hung_call_gives_up_its_slot_but_is_not_interrupted(site: Site, app: App
 def test_worker_goes_on_after_a_storage_failure_without_repeating_a_hung_call(site: Site) -> None:
     app = site.deploy(concurrency=3)
     socket, busy = BlockingStub("answer"), BlockingStub()
-    fetch = app.effect(name="fetch", key=lambda: "feed", idempotent=True)(lambda: socket())
+    fetch = app.effect(name="fetch", once_per=lambda: "feed", idempotent=True)(lambda: socket())
     poll = app.handler(name="poll")(lambda _: fetch())
     work = app.handler(name="work")(lambda _: busy())
     hung, interrupted = poll.submit(1, id="hung"), work.submit(1, id="interrupted")

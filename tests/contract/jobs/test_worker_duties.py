@@ -221,7 +221,7 @@ def test_lookup_in_progress_is_not_started_again(site: Site, monkeypatch: pytest
         return "found"
 
     app = site.deploy(concurrency=2)
-    charge = app.effect(name="charge", key=lambda order: order, grace=0)(lambda order: 1 / 0)
+    charge = app.effect(name="charge", once_per=lambda order: order, grace=0)(lambda order: 1 / 0)
     charge.reconcile(find)
     with pytest.raises(EffectUnresolvedError):
         charge(1)

@@ -112,7 +112,7 @@ class Service:
         self._declare_handlers()
 
     def _effect(self, name: str, *, has_lookup: bool = False, **options: Any) -> Callable[..., Receipts]:
-        @self.app.effect(name=name, key=lambda key: key, scope="job", retry=RETRY, **options)
+        @self.app.effect(name=name, retry=RETRY, **options)
         def effect(key: str, text: str = "") -> Receipts:
             return {key: send(self._port, name, key, text, is_idempotent="idempotent" in options)}
 
@@ -134,11 +134,11 @@ class Service:
             fail_sometimes()
             return secrets.token_hex(4)
 
-        @app.effect(key=lambda key: key, idempotent=True, retry=RETRY)
+        @app.effect(once_per=lambda key: key, idempotent=True, retry=RETRY)
         async def restock(key: str) -> Receipts:
             return {key: await asyncio.to_thread(send, port, "restock", key, "", is_idempotent=True)}
 
-        @app.effect(key=lambda key: key, retry=RETRY)
+        @app.effect(once_per=lambda key: key, retry=RETRY)
         async def repay(key: str) -> Receipts:
             return {key: await asyncio.to_thread(send, port, "repay", key, "")}
 

@@ -38,7 +38,7 @@ class Site(contextlib.AbstractContextManager["Site"]):
                 raise NotPerformed("not found")
             return message
 
-        send = app.effect(name="send", key=lambda text: text, scope="job")(deliver)
+        send = app.effect(name="send")(deliver)
         send_daily = app.effect(name="send_daily", limit=app.limit("daily", rate=(1, DAY)))(deliver)
         send_alone = app.effect(name="send_alone", limit=app.limit("alone", concurrency=1))(deliver)
         for effect in (send, send_daily, send_alone):

@@ -165,7 +165,7 @@ class Service:
             finally:
                 await asyncio.sleep(seconds)
 
-        options = {"key": lambda site: site, "scope": "job", "retry": RETRY, **options}
+        options = {"retry": RETRY, **options}
         for twin, function in ((name, plain), (f"{name}_async", coroutine)):
             self._functions[twin] = decorator(name=twin, **options)(function)
 

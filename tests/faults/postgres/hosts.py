@@ -98,7 +98,7 @@ def mail_app(url: str, recipient: Recipient, pause: Callable[[], object] = lambd
     """Return an app and its handler, which sends two mails. The jobs "sent" and "unsent" call `pause` in the first."""
     app = journal.App(url, concurrency=2, run_timeout=4, grace=2, wait_timeout=5)
 
-    @app.effect(key=lambda key: key)
+    @app.effect(once_per=lambda key: key)
     def mail(key: str) -> int:
         if key == "unsent/1":
             pause()

@@ -16,7 +16,7 @@ DAY: Final = 86_400
 def _declare(app: App, on_run: Callable[[str], None]) -> Any:
     """Return a handler whose jobs call an effect with a job-scope key, and one with a shared key."""
     charge = app.effect(name="charge")(lambda name: on_run(name))  # noqa: PLW0108 - the parameter needs a name
-    mail = app.effect(name="mail", key=lambda name: name)(lambda name: on_run(name))  # noqa: PLW0108 - as above
+    mail = app.effect(name="mail", once_per=lambda name: name)(lambda name: on_run(name))  # noqa: PLW0108 - as above
     return app.handler("jobs", name="job")(lambda name: [charge(name), mail(name)])
 
 

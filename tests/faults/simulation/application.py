@@ -1,7 +1,7 @@
 """The simulated `App`, in an old and a new version.
 
-The new version adds the effect "extra" behind `patched`, and declares "mail" with `key=`. In some simulations it also
-makes its calls in reverse order.
+The new version adds the effect "extra" behind `patched`, and declares "mail" with `once_per=`. In some simulations it
+also makes its calls in reverse order.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import journal
+from journal._codec.payloads import Codec
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.recipients import Declined
 from tests.faults.simulation.scheduler import SECOND
@@ -23,13 +24,16 @@ if TYPE_CHECKING:
 EFFECTS: Final = ("shared", "charge", "mail", "extra")
 WAITS: Final = ("sleep", "approval", "messages", "children")
 SLEEP_SECONDS: Final = 40
+_fingerprint: Final = Codec().fingerprint
 
 
 def effect_key(name: str, order: str, *, is_new: bool) -> tuple[Any, ...]:
     """Return the key that the journal is expected to use."""
     if name == "shared":
         return name, "all"
-    return (name, order) if name == "mail" and is_new else ("fulfil", 1, order, name)
+    if name == "mail" and is_new:
+        return name, order
+    return "fulfil", 1, order, name, _fingerprint({"order": order})[:8].hex(), 1
 
 
 class Progress(NamedTuple):
@@ -90,7 +94,7 @@ class AppProcess(Process):
         is_keyed = effect_key(name, "0", is_new=self.is_new)[0] == name
         effect = self.app.effect(
             name=name,
-            key=(lambda order: effect_key(name, order, is_new=True)[1]) if is_keyed else None,
+            once_per=(lambda order: effect_key(name, order, is_new=True)[1]) if is_keyed else None,
             idempotent=example.window or example.deduplicates,
             retry=sim.retry,
             permanent=Declined,

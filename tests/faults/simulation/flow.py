@@ -163,7 +163,7 @@ class Flow:
         for record in (row.record for row in rows):
             if type(record) is EffectEntry and record.phase is INTENT and not is_probe:
                 key: Any = decode_key(record.key)
-                name = key[-1] if key[0] == "fulfil" else key[0]
+                name = key[3] if key[0] == "fulfil" else key[0]
                 self.sim.check(not self._is_paused(("effect", name)), "paused effect was started", key)
                 if self.limits_calls and name in LIMITED_CALLS and "rate" in self.bounds["provider"]:
                     self.sim.check("provider" in limits, "start was not counted", key)

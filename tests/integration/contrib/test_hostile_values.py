@@ -108,7 +108,7 @@ def jobs(app: App, clock: ManualClock) -> RoundTrip:
 
 @pytest.fixture
 def proofs_and_keys(app: App) -> RoundTrip:
-    @app.effect(key=lambda key: key)
+    @app.effect(once_per=lambda key: key)
     def lost(key: tuple[str, str, str], value: Any) -> Any:
         raise TimeoutError
 
@@ -136,7 +136,7 @@ def helpers(app: App) -> Iterator[RoundTrip]:
         sql.install(database)
         changed: set[str] = set()
 
-        @app.effect(key=lambda name: name, idempotent=True)
+        @app.effect(once_per=lambda name: name, idempotent=True)
         def change(name: str, value: Any) -> Any:
             if name in changed:
                 return sql.once(database, lambda: "repeated")
@@ -144,7 +144,7 @@ def helpers(app: App) -> Iterator[RoundTrip]:
             sql.once(database, lambda: value)
             raise TimeoutError
 
-        @app.effect(key=lambda name: name)
+        @app.effect(once_per=lambda name: name)
         def post(name: str, value: Any) -> Any:
             request = client.build_request("POST", "https://example.org", content=json.dumps(value))
             return http.send(client, request).json()
@@ -159,19 +159,19 @@ def helpers(app: App) -> Iterator[RoundTrip]:
 
 @pytest.fixture
 def langgraph(app: App) -> RoundTrip:
-    @at_most_once(app, key=lambda name: name)
+    @at_most_once(app, once_per=lambda name: name)
     def untyped(name: str, value: Any) -> Any:
         return value
 
-    @at_most_once(app, key=lambda name: name)
+    @at_most_once(app, once_per=lambda name: name)
     def typed(name: str, value: Any) -> dict[str, Any]:
         return value  # type: ignore[no-any-return]  # only called with a dictionary
 
-    @at_most_once(app, key=lambda name: name)
+    @at_most_once(app, once_per=lambda name: name)
     def command(name: str, value: Any) -> Command:
         return Command(update=value)
 
-    @at_most_once(app, key=lambda name: name)
+    @at_most_once(app, once_per=lambda name: name)
     async def lost(name: str, value: Any) -> Any:
         raise TimeoutError
 

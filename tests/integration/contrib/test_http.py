@@ -131,12 +131,12 @@ def server() -> Iterator[Server]:
 def post(request: pytest.FixtureRequest, app: App, server: Server) -> Post:
     """Return a function that makes one attempt with the given client options, and returns the status or the error."""
 
-    @app.effect(key=lambda: 1, exclude=["url", "options"])
+    @app.effect(once_per=lambda: 1, exclude=["url", "options"])
     def send(url: str, options: dict[str, Any]) -> int:
         with httpx.Client(verify=TLS, trust_env=False, **options) as client:
             return http.send(client, client.build_request("POST", url, content=b"order")).status_code
 
-    @app.effect(key=lambda: 1, exclude=["url", "options"])
+    @app.effect(once_per=lambda: 1, exclude=["url", "options"])
     async def send_async(url: str, options: dict[str, Any]) -> int:
         async with httpx.AsyncClient(verify=TLS, trust_env=False, **options) as client:
             return (await http.send_async(client, client.build_request("POST", url, content=b"order"))).status_code
@@ -200,13 +200,13 @@ def test_request_with_its_own_key_parks_the_job(app: App, server: Server) -> Non
 def test_declared_error_after_a_success_is_an_unknown_outcome(
     app: App, server: Server, is_async: bool, error: type[Exception], outcome: type[Exception]
 ) -> None:
-    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url))
         raise error
 
-    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
     async def ship_async() -> None:
         async with httpx.AsyncClient(verify=TLS) as client:
             await http.send_async(client, client.build_request("POST", server.url))
@@ -218,7 +218,7 @@ def test_declared_error_after_a_success_is_an_unknown_outcome(
 
 
 def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> None:
-    @app.effect(key=lambda: 1, permanent=http.Rejected)
+    @app.effect(once_per=lambda: 1, permanent=http.Rejected)
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", f"{server.url}/secret-path"))
@@ -320,7 +320,7 @@ def test_connection_that_the_server_closed(app: App, server: Server) -> None:
     """If it closed before the request, httpx connects again. If it closes later, the outcome is unknown."""
     with httpx.Client(verify=TLS) as client:
 
-        @app.effect(key=lambda order: order)
+        @app.effect(once_per=lambda order: order)
         def ship(order: int) -> int:
             return http.send(client, client.build_request("POST", server.url)).status_code
 
@@ -385,7 +385,7 @@ def test_refused_token_after_a_server_error_proves_nothing(post: Post, server: S
 def test_hook_that_raises_for_the_status_changes_nothing(app: App, server: Server, status: int, expected: type) -> None:
     events: list[str] = []
 
-    @app.effect(key=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent=True)
     def ship() -> None:
         with httpx.Client(verify=TLS, event_hooks={"response": [httpx.Response.raise_for_status]}) as client:
             extensions = {"trace": lambda event, _: events.append(event)}
@@ -465,7 +465,7 @@ def test_invalid_argument_is_an_error_and_a_retry_sends_once(
 
 
 def test_declared_error_after_the_request_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(key=lambda: 1, not_performed=httpx.TransportError)
+    @app.effect(once_per=lambda: 1, not_performed=httpx.TransportError)
     def ship() -> None:
         with httpx.Client(verify=TLS) as client:
             http.send(client, client.build_request("POST", server.url))

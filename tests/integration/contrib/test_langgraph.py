@@ -20,7 +20,15 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condition
 from langgraph.types import Command, Send, interrupt
 
-from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed, current_attempt
+from journal import (
+    Accepted,
+    App,
+    EffectConflictError,
+    EffectUncertainError,
+    EffectUnresolvedError,
+    NotPerformed,
+    current_attempt,
+)
 from journal.contrib import http
 from journal.contrib.langgraph import at_most_once
 from journal.testing.processes import run_in_child
@@ -69,7 +77,7 @@ async def approved_refund_async(order: int) -> str:
 @pytest.mark.parametrize("is_integrated, refunds", [(False, 2), (True, 1)])
 def test_refunds_after_sigkill(app: App, bank: Path, fatal_refund: Any, is_integrated: bool, refunds: int) -> None:
     if is_integrated:
-        fatal_refund = at_most_once(app, key=by_order)(fatal_refund)
+        fatal_refund = at_most_once(app, once_per=by_order)(fatal_refund)
         fatal_refund.reconcile(lambda: bank.read_text().strip())
 
     def run(value: Any) -> Any:
@@ -82,7 +90,7 @@ def test_refunds_after_sigkill(app: App, bank: Path, fatal_refund: Any, is_integ
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_each_interrupt_gets_its_own_answer(app: App, is_async: bool) -> None:
-    refund = at_most_once(app, key=by_order)(approved_refund_async if is_async else approved_refund)
+    refund = at_most_once(app, once_per=by_order)(approved_refund_async if is_async else approved_refund)
     graph = new_graph(refund, InMemorySaver(), (7, 8), uses_send=True)
     ids = {question.value: question.id for question in invoke(graph, PROMPT, is_async)["__interrupt__"]}
     invoke(graph, Command(resume={ids[7]: "yes"}), is_async)
@@ -91,7 +99,7 @@ def test_each_interrupt_gets_its_own_answer(app: App, is_async: bool) -> None:
 
 
 def test_approval_is_not_reused_by_another_call_in_the_same_task(app: App) -> None:
-    graph = new_graph(at_most_once(app, key=by_order)(approved_refund), InMemorySaver(), (7, 8)).with_config(
+    graph = new_graph(at_most_once(app, once_per=by_order)(approved_refund), InMemorySaver(), (7, 8)).with_config(
         max_concurrency=1
     )
     with pytest.raises(NotPerformed, match="its own Send"):
@@ -103,7 +111,7 @@ def test_approval_is_not_reused_by_another_call_in_the_same_task(app: App) -> No
 def test_failed_async_tool_with_injected_arguments_is_not_repeated(app: App) -> None:
     calls = []
 
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     async def refund(
         order: int, runtime: ToolRuntime, config: RunnableConfig, state: Annotated[Any, InjectedState]
     ) -> str:
@@ -119,14 +127,31 @@ def test_failed_async_tool_with_injected_arguments_is_not_repeated(app: App) -> 
 
 
 def test_missing_key_is_refused_at_declaration(app: App) -> None:
-    with pytest.raises(TypeError, match=r"requires key=.*lambda order: order"):
+    with pytest.raises(TypeError, match=r"requires once_per=.*lambda order: order"):
         at_most_once(app)
+
+
+def test_tool_runs_once_although_the_model_rewords_an_excluded_text(app: App) -> None:
+    reasons = []
+
+    @tool
+    @at_most_once(app, once_per=by_order, exclude=["reason"])
+    def refund(order: int, cents: int, reason: str) -> str:
+        """Refund an order."""
+        reasons.append(reason)
+        return "refunded"
+
+    for reason in ("It is broken.", "It broke."):
+        assert refund.invoke({"order": 7, "cents": 100, "reason": reason}) == "refunded"
+    with pytest.raises(EffectConflictError):
+        refund.invoke({"order": 7, "cents": 200, "reason": "It is broken."})
+    assert reasons == ["It is broken."]
 
 
 def test_key_with_the_thread_id_runs_the_tool_once_in_each_thread(app: App) -> None:
     threads = []
 
-    @at_most_once(app, key=lambda order, config: (config["configurable"]["thread_id"], order))
+    @at_most_once(app, once_per=lambda order, config: (config["configurable"]["thread_id"], order))
     def refund(order: int, config: RunnableConfig) -> str:
         threads.append(config["configurable"]["thread_id"])
         return "refunded"
@@ -137,7 +162,7 @@ def test_key_with_the_thread_id_runs_the_tool_once_in_each_thread(app: App) -> N
 
 
 def test_tool_needs_no_checkpointer(app: App, bank: Path, fatal_refund: Any) -> None:
-    refund = at_most_once(app, key=by_order)(fatal_refund)
+    refund = at_most_once(app, once_per=by_order)(fatal_refund)
     assert [replies(new_graph(refund, None).invoke(PROMPT)) for _ in range(2)] == [["re_7"], ["re_7"]]
     assert bank.read_text().split() == ["re_7"]
 
@@ -185,7 +210,7 @@ def unanswered_refund(bank: Path, fault: str) -> Any:
 @pytest.mark.parametrize("has_lookup", [False, True])
 @pytest.mark.parametrize("fault", ["timeout", "dropped", "reported"])
 def test_lost_answer_never_reaches_the_model(app: App, bank: Path, fault: str, has_lookup: bool) -> None:
-    effect = at_most_once(app, key=by_order)(unanswered_refund(bank, fault))
+    effect = at_most_once(app, once_per=by_order)(unanswered_refund(bank, fault))
     if has_lookup:
         effect.reconcile(lambda: bank.read_text().strip())
     graph = insisting_graph(tool(effect), handle_tool_errors=True)
@@ -202,7 +227,7 @@ def test_lost_answer_never_reaches_the_model(app: App, bank: Path, fault: str, h
 def test_async_tool_is_looked_up_after_a_timeout(app: App) -> None:
     calls = []
 
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     async def refund(order: int) -> str:
         calls.append(order)
         raise TimeoutError
@@ -213,7 +238,10 @@ def test_async_tool_is_looked_up_after_a_timeout(app: App) -> None:
 
 def test_unknown_outcome_stops_a_graph_with_parallel_tasks(app: App, bank: Path) -> None:
     graph = new_graph(
-        at_most_once(app, key=by_order)(unanswered_refund(bank, "timeout")), InMemorySaver(), (7, 8), uses_send=True
+        at_most_once(app, once_per=by_order)(unanswered_refund(bank, "timeout")),
+        InMemorySaver(),
+        (7, 8),
+        uses_send=True,
     )
     with pytest.raises(EffectUnresolvedError):
         invoke(graph, PROMPT)
@@ -243,7 +271,7 @@ def test_tool_exception_is_recorded_and_reaches_the_model(app: App) -> None:
     errors = [NoSuchOrder("no such order")]
 
     @tool
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def refund(order: int) -> str:
         """Refund an order."""
         raise errors.pop()
@@ -255,7 +283,7 @@ def test_tool_exception_is_recorded_and_reaches_the_model(app: App) -> None:
 
 
 def test_call_id_may_be_reused_in_a_later_turn(app: App, bank: Path, fatal_refund: Any) -> None:
-    graph = tools_only(tool(at_most_once(app, key=by_order)(fatal_refund)))
+    graph = tools_only(tool(at_most_once(app, once_per=by_order)(fatal_refund)))
     for order in (7, 7, 8):
         invoke(graph, request(order))
     assert [travel_back(graph, is_fork=is_fork).content for is_fork in (False, True)] == ["re_8"] * 2
@@ -266,7 +294,7 @@ def test_large_result_with_an_artifact_is_recorded(app: App) -> None:
     results = [("x" * 100_000, b"receipt")]
 
     @tool(response_format="content_and_artifact")
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def refund(order: int):  # type: ignore[no-untyped-def]  # the case under test
         """Refund an order."""
         return results.pop()
@@ -280,7 +308,7 @@ def test_command_is_recorded(app: App) -> None:
     texts = ["refunded"]
 
     @tool
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def refund(order: int, call_id: Annotated[str, InjectedToolCallId]) -> Command:
         """Refund an order."""
         return Command(update={"messages": [ToolMessage(texts.pop(), tool_call_id=call_id)]})
@@ -305,7 +333,7 @@ def test_idempotent_tool_keeps_its_key(app: App, error: type[Exception], is_asyn
         """Refund an order."""
         return refund(order)
 
-    effect = at_most_once(app, key=by_order, idempotent=True)(refund_async if is_async else refund)
+    effect = at_most_once(app, once_per=by_order, idempotent=True)(refund_async if is_async else refund)
     graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
     try:
         state = invoke(graph, PROMPT, is_async)
@@ -330,7 +358,7 @@ def test_idempotent_tool_stops_the_graph_if_its_answer_is_lost(app: App, key: An
         """Refund an order."""
         return refund(order)
 
-    effect = at_most_once(app, key=key, idempotent=True)(refund_async if is_async else refund)
+    effect = at_most_once(app, once_per=key, idempotent=True)(refund_async if is_async else refund)
     graph = insisting_graph(tool("refund")(effect), handle_tool_errors=True)
     with pytest.raises(EffectUnresolvedError):
         invoke(graph, PROMPT, is_async)
@@ -341,7 +369,7 @@ def test_call_is_not_repeated_after_a_fallback_has_hidden_an_unknown_outcome(app
     def report(state: Any) -> Any:
         return {"messages": [ToolMessage(str(state["error"]), tool_call_id="call_0")]}
 
-    node = ToolNode([tool(at_most_once(app, key=by_order)(unanswered_refund(bank, "timeout")))])
+    node = ToolNode([tool(at_most_once(app, once_per=by_order)(unanswered_refund(bank, "timeout")))])
     builder = StateGraph(MessagesState).set_entry_point("tools")
     builder.add_node("tools", node.with_fallbacks([RunnableLambda(report)], exception_key="error"))
     graph = builder.compile(InMemorySaver())
@@ -357,7 +385,7 @@ def test_call_is_not_repeated_after_a_fallback_has_hidden_an_unknown_outcome(app
 
 
 def test_own_node_may_invoke_the_tool(app: App, bank: Path, fatal_refund: Any) -> None:
-    refund = tool(at_most_once(app, key=by_order)(fatal_refund))
+    refund = tool(at_most_once(app, once_per=by_order)(fatal_refund))
 
     def call_tool(state: MessagesState) -> Any:
         message: Any = state["messages"][-1]
@@ -380,7 +408,7 @@ def test_answer_that_looks_like_an_envelope_is_not_executed(
 ) -> None:
     answer = envelope_that_creates(tmp_path / "executed")
 
-    @at_most_once(app, key=lambda url: url)
+    @at_most_once(app, once_per=lambda url: url)
     def call_api(url: str) -> returns:
         if source == "lookup":
             raise TimeoutError
@@ -395,7 +423,7 @@ def test_answer_that_looks_like_an_envelope_is_not_executed(
 def test_stored_envelope_is_not_executed(app: App, tmp_path: Path, source: str) -> None:
     answer = envelope_that_creates(tmp_path / "executed")
 
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def refund(order: int) -> Any:
         raise TimeoutError
 
@@ -420,11 +448,11 @@ class Order:
 
 
 def test_only_declared_classes_are_constructed(app: App) -> None:
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def declared(order: int) -> Annotated[Command, Order]:
         return Command(update={"order": Order(Status.REFUNDED)})
 
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def undeclared(order: int) -> Command:
         return Command(update={"order": Order(Status.REFUNDED)})
 
@@ -436,7 +464,7 @@ def test_only_declared_classes_are_constructed(app: App) -> None:
 def test_tool_exception_that_replaces_an_error_is_final_only_if_that_is_declared(
     app: App, permanent: Any, raised: type[Exception]
 ) -> None:
-    @at_most_once(app, key=by_order, permanent=permanent)
+    @at_most_once(app, once_per=by_order, permanent=permanent)
     def refund(order: int) -> str:
         raise ToolException("try again") from httpx.ReadTimeout("no answer")
 
@@ -445,7 +473,7 @@ def test_tool_exception_that_replaces_an_error_is_final_only_if_that_is_declared
 
 
 def test_tool_exception_after_a_successful_request_stops_the_graph(app: App) -> None:
-    @at_most_once(app, key=by_order)
+    @at_most_once(app, once_per=by_order)
     def refund(order: int) -> str:
         with httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200))) as client:
             http.send(client, client.build_request("POST", "https://example.org"))
@@ -458,12 +486,12 @@ def test_tool_exception_after_a_successful_request_stops_the_graph(app: App) -> 
 def test_generator_is_refused(app: App) -> None:
     with pytest.raises(TypeError, match="generator"):
 
-        @at_most_once(app, key=by_order)
+        @at_most_once(app, once_per=by_order)
         def refund(order: int) -> Any:
             yield "refunded"
 
 
 def test_plain_function_is_recorded_in_an_async_graph(app: App, bank: Path, fatal_refund: Any) -> None:
-    graph = tools_only(tool(at_most_once(app, key=by_order)(fatal_refund)))
+    graph = tools_only(tool(at_most_once(app, once_per=by_order)(fatal_refund)))
     invoke(graph, request(7), is_async=True)
     assert (travel_back(graph).content, bank.read_text().split()) == ("re_7", ["re_7"])

@@ -2,9 +2,10 @@ import asyncio
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from uuid import UUID, uuid4
 
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, Field
 from pydantic_ai import (
     Agent,
     ApprovalRequired,
@@ -232,6 +233,46 @@ def test_concurrent_runs_keep_their_results_if_they_start_in_another_order(app: 
     assert job.info().status == "completed"
     assert outputs[0] == outputs[1]
     assert set(outputs[0].values()) == {"first", "second"}
+
+
+class Refund(BaseModel):
+    order: int
+    reference: UUID = Field(default_factory=uuid4)
+
+
+def test_prompt_and_tool_argument_that_differ_in_a_replay_are_not_sent_again(app: App, clock: ManualClock) -> None:
+    sent = []
+
+    def refund(request: Refund) -> str:
+        sent.append(request.reference)
+        return "refunded"
+
+    agent = new_agent(app, refund)
+
+    @app.handler
+    async def answer(prompt: str) -> str:
+        result = await agent.run(f"It is {clock.now}. {prompt}")
+        await app.sleep_async("replay", 1)
+        return str(result.output)
+
+    job = answer.submit("Refund order 7.", id="1")
+    fast_forward(app, clock)
+    assert (job.result(0), len(sent)) == ("refunded", 1)
+
+
+def test_lookup_for_another_argument_than_was_sent_does_not_repeat_the_tool(app: App, clock: ManualClock) -> None:
+    sent = []
+
+    def refund(request: Refund) -> str:
+        sent.append(request.reference)
+        raise TimeoutError
+
+    def find_refund(ctx: RunContext[Any], request: Refund) -> str:
+        raise NotPerformed if request.reference not in sent else ConnectionError
+
+    job = submit(app, new_agent(app, refund, reconcile={"refund": find_refund}))
+    fast_forward(app, clock)
+    assert (job.info().status, len(sent)) == ("parked", 1)
 
 
 def test_first_run_has_stable_keys(app: App) -> None:

@@ -93,7 +93,7 @@ def server() -> Iterator[Server]:
 
 @pytest.fixture
 def send(app: App, server: Server) -> Send:
-    @app.effect(key=lambda number: number, exclude=["message", "connection"])
+    @app.effect(once_per=lambda number: number, exclude=["message", "connection"])
     def send(message: EmailMessage, connection: Any = server.connect, number: int = 1) -> str:
         return smtp.send(connection, message)
 
@@ -204,7 +204,7 @@ def test_job_sends_one_message_despite_refusals(app: App, clock: ManualClock, se
 
 def test_repeated_attempt_has_the_same_message_id(app: App, server: Server) -> None:
     message = new_message(Message_ID="<random@example.org>")
-    mail = app.effect(name="mail", key=lambda n: n, idempotent=True)(lambda n: smtp.send(server.connect, message))
+    mail = app.effect(name="mail", once_per=lambda n: n, idempotent=True)(lambda n: smtp.send(server.connect, message))
     server.faults = {FINAL: "disconnect"}
 
     with pytest.raises(smtplib.SMTPServerDisconnected):
@@ -293,7 +293,7 @@ def test_host_name_instead_of_a_connection_is_rejected(send: Send) -> None:
 
 
 def test_helper_outside_an_effect_raises(app: App, server: Server) -> None:
-    step = app.step(name="step", key=lambda: 1)(lambda: smtp.send(server.connect, new_message()))
+    step = app.step(name="step", once_per=lambda: 1)(lambda: smtp.send(server.connect, new_message()))
 
     with pytest.raises(RuntimeError, match=r"smtp\.send\(\) was called outside an effect"):
         step()
@@ -350,7 +350,7 @@ def test_refused_recipient_can_be_declared_permanent(app: App, server: Server, f
 
 
 def test_declared_error_after_the_message_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(key=lambda: 1, not_performed=ConnectionError)
+    @app.effect(once_per=lambda: 1, not_performed=ConnectionError)
     def greet() -> None:
         smtp.send(server.connect, new_message())
         raise ConnectionError
@@ -374,7 +374,7 @@ def test_exception_after_the_last_write_is_an_unknown_outcome(send: Send, server
 
 
 def test_declared_error_instead_of_the_final_reply_is_an_unknown_outcome(app: App, server: Server) -> None:
-    @app.effect(key=lambda: 1, not_performed=OSError)
+    @app.effect(once_per=lambda: 1, not_performed=OSError)
     def mail() -> str:
         return smtp.send(server.connect, new_message())
 

@@ -207,13 +207,13 @@ def database(request: pytest.FixtureRequest) -> Any:
 def declare(app: App, client: Any, database: Database, *, begins: bool = False) -> Callable[..., Any]:
     """Return a function that makes one attempt of a payment. `afterwards` runs after the commit."""
 
-    @app.effect(key=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
+    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
     def pay(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
         result = client(database, begins, then)
         afterwards()
         return result
 
-    @app.effect(key=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
+    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["then", "afterwards"])
     async def pay_async(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
         result = await client(database, begins, then)
         afterwards()
@@ -290,7 +290,7 @@ def test_concurrent_attempt_waits_for_the_first(
 def test_result_keeps_its_declared_type_in_a_later_attempt(app: App, on_sqlite: Database) -> None:
     results: list[date] = []
 
-    @app.effect(key=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent=True)
     def book() -> None:
         with on_sqlite.engine().connect() as db:
             results.append(sql.once(db, lambda: date(2027, 1, len(results) + 1), returns=date))
@@ -311,7 +311,7 @@ def test_result_that_cannot_be_stored_undoes_the_change(app: App, on_sqlite: Dat
 
 
 def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> None:
-    @app.effect(key=lambda: 1, idempotent=True)
+    @app.effect(once_per=lambda: 1, idempotent=True)
     def pay() -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
             with contextlib.suppress(Boom):
@@ -327,7 +327,7 @@ def test_caught_failure_undoes_the_function(app: App, on_sqlite: Database) -> No
 def pay_on(app: App) -> Callable[..., Any]:
     """Return an effect that uses its caller's connection."""
 
-    @app.effect(key=lambda number: number, idempotent=True, exclude=["connection", "function"])
+    @app.effect(once_per=lambda number: number, idempotent=True, exclude=["connection", "function"])
     def pay(connection: Any, function: Then = lambda: None, number: int = 1) -> Any:
         return sql.once(connection, function)
 
@@ -356,7 +356,7 @@ def test_transaction_of_the_caller_is_refused(pay_on: Callable[..., Any], on_sql
 def test_psycopg_transaction_of_the_caller_is_refused(
     app: App, pay_on: Callable[..., Any], on_postgres: Database
 ) -> None:
-    @app.effect(key=lambda: 1, idempotent=True, exclude=["connection"])
+    @app.effect(once_per=lambda: 1, idempotent=True, exclude=["connection"])
     async def pay_async(connection: Any) -> None:
         await sql.once_async(connection, lambda: asyncio.sleep(0))
 
@@ -526,7 +526,7 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
 
 @pytest.mark.parametrize("mistake", [{"connection": "shop.db"}, {"function": 7}, {"returns": sqlite3.Cursor}], ids=repr)
 def test_invalid_argument_is_not_an_unknown_outcome(app: App, on_sqlite: Database, mistake: dict[str, Any]) -> None:
-    @app.effect(key=lambda: 1, exclude="changes")
+    @app.effect(once_per=lambda: 1, exclude="changes")
     def pay(changes: dict[str, Any]) -> None:
         with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db:
             sql.once(**{"connection": db, "function": lambda: db.execute(ADD).rowcount, **changes})

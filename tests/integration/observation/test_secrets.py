@@ -119,7 +119,7 @@ def test_url_of_a_failed_request_is_masked(site: Site, status: int, location: st
 
 @pytest.mark.parametrize("status", [302, 404, 500])
 def test_exception_from_send_names_only_the_host(site: Site, status: int) -> None:
-    @site.app.effect(key=lambda: 1)
+    @site.app.effect(once_per=lambda: 1)
     def notify() -> None:
         with answering(status, URL) as client:
             http.send(client, client.build_request("POST", URL))
@@ -264,19 +264,19 @@ def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, p
     def refuse(*_: object) -> Any:
         raise ValueError(f"refused {login}")
 
-    @app.step(key=lambda: 1, exclude=["login"], retry=ONCE)
+    @app.step(once_per=lambda: 1, exclude=["login"], retry=ONCE)
     def with_secret(login: Login) -> None:
         refuse(login)
 
-    @app.step(key=lambda: 1, retry=ONCE)
+    @app.step(once_per=lambda: 1, retry=ONCE)
     def without_secret() -> None:
         refuse()
 
-    @app.effect(key=lambda: 1, retry=ONCE)
+    @app.effect(once_per=lambda: 1, retry=ONCE)
     def outer() -> None:
         with_secret(login)
 
-    @app.effect(key=lambda login: refuse(login) if place == "key" else 1, exclude=["login"], retry=ONCE)
+    @app.effect(once_per=lambda login: refuse(login) if place == "key" else 1, exclude=["login"], retry=ONCE)
     def charge(login: Login) -> None:
         if place == "inner":
             without_secret()
@@ -310,11 +310,11 @@ def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, p
 
 
 def test_excluded_arguments_of_concurrent_async_calls_are_masked(site: Site) -> None:
-    @site.app.step(key=lambda number: number, exclude=["login"])
+    @site.app.step(once_per=lambda number: number, exclude=["login"])
     async def inner(number: int, login: Login) -> None:
         raise ValueError(f"refused {number} for {login}")
 
-    @site.app.effect(key=lambda number: number)
+    @site.app.effect(once_per=lambda number: number)
     async def outer(number: int) -> None:
         await inner(number, Login(f"{SECRET}-{number}"))
 
@@ -330,11 +330,11 @@ def test_excluded_arguments_of_concurrent_async_calls_are_masked(site: Site) -> 
 
 
 def test_excluded_argument_in_a_background_lookup_is_masked(site: Site) -> None:
-    @site.app.step(key=lambda: 1, exclude=["login"])
+    @site.app.step(once_per=lambda: 1, exclude=["login"])
     def search(login: Login) -> None:
         raise ValueError(f"refused {login}")
 
-    @site.app.effect(key=lambda: 1, retry=ONCE)
+    @site.app.effect(once_per=lambda: 1, retry=ONCE)
     def charge() -> None:
         raise TimeoutError
 

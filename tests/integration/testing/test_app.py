@@ -13,7 +13,7 @@ app = App("/nonexistent/production.journal")
 mailer = FakeRecipient(proves_absence=True)
 
 
-@app.effect(key=lambda kind: kind)
+@app.effect(once_per=lambda kind: kind)
 def mail(kind: str) -> str:
     return mailer.deliver(current_attempt().key)
 
@@ -75,4 +75,4 @@ def test_wrong_idempotent_declaration_is_reported_as_duplicated(only_crash: Call
 
     (violation,) = crash_points(partial(scenario, is_correct=False), mailer).duplicated
 
-    assert violation.key == ("welcome", 1, "ann", "mail_wrongly_declared_idempotent")
+    assert violation.key[:4] == ("welcome", 1, "ann", "mail_wrongly_declared_idempotent")

@@ -14,7 +14,7 @@ bank = FakeRecipient(proves_absence=True)
 provider = app.limit("provider", rate=(1, 60), concurrency=1)
 
 
-@app.effect(key=lambda reason: reason, scope="job", limit=provider)
+@app.effect(limit=provider)
 def charge(reason: str) -> str:
     return bank.deliver(current_attempt().key)
 
@@ -82,7 +82,7 @@ def test_duplicate_in_a_child_is_reported(only_crash: Callable[[int], None], mon
 
     (violation,) = crash_points(scenario, bank).duplicated
 
-    assert violation.key == ("collect", 1, "2026-01-01/now", "charge", "invoice")
+    assert violation.key[:4] == ("collect", 1, "2026-01-01/now", "charge")
 
 
 def test_scenario_that_ends_during_the_recovery_is_explained(only_crash: Callable[[int], None]) -> None:

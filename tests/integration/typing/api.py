@@ -90,7 +90,7 @@ async def infer_when_awaited(a: AsyncJournal) -> None:
 
 
 def decorate(app: App) -> None:
-    @app.effect(key=lambda order: order, idempotent=timedelta(hours=23), permanent=(KeyError, ValueError))
+    @app.effect(once_per=lambda order: order, idempotent=timedelta(hours=23), permanent=(KeyError, ValueError))
     def charge_card(order: int, cents: int = 0) -> str:
         return f"{order}: {cents}"
 
@@ -112,7 +112,7 @@ def decorate(app: App) -> None:
     charge_card("7")  # type: ignore[arg-type]  # an order is a number
     app.step(charge_of)()  # type: ignore[call-arg]  # an order is missing
     fulfil.submit("7", id="7")  # type: ignore[arg-type]  # an order is a number
-    app.effect(key="charge")  # type: ignore[call-overload]  # key must be a function
+    app.effect(once_per="charge")  # type: ignore[call-overload]  # once_per must be a function
     app.effect(on_uncertain="ignore")  # type: ignore[call-overload]  # unknown policy
 
 

@@ -34,7 +34,7 @@ def app(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[App]:
     location = request.getfixturevalue("postgres_url") if is_postgres else tmp_path / "journal"
     with contextlib.closing(App(location)) as app:
 
-        @app.effect(key=lambda address: address)
+        @app.effect(once_per=lambda address: address)
         def mail(address: str) -> str:
             if address.startswith("lost"):
                 raise TimeoutError("no answer")

@@ -1,6 +1,7 @@
 """The forms with which an operator handles an incident, without a browser."""
 
 import html
+import json
 import re
 import threading
 from datetime import UTC, datetime
@@ -15,6 +16,7 @@ from journal import App
 from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support.incident import Collector, abandon_job, handler_of
+from tests.support.keys import key_in_job
 from tests.support.mailer import BY
 
 BULK = "bulk?action=retry&label=customer%3Dann"
@@ -37,8 +39,8 @@ class Form:
         return self._client.post(self.url, **{"data": self.data, "follow_redirects": True, **options})
 
 
-def effect_page(job_id: str) -> str:
-    return f'effect?key=["collect",1,"{job_id}","charge"]'
+def effect_page(collector: Collector, job_id: str) -> str:
+    return f"effect?key={json.dumps(key_in_job(collector.app.journal, 'collect', job_id, 'charge'))}"
 
 
 def test_bulk_form_applies_only_to_the_jobs_of_its_preview(collector: Collector) -> None:
@@ -61,7 +63,7 @@ def test_each_form_acts_once_and_only_for_its_own_writable_site(collector: Colle
     collector.park("a")
     j = collector.app.journal
     with mounted(j, allow_writes=True) as client, mounted(j) as reader:
-        for path in (BULK, effect_page("twice"), PAUSE, PAUSE, SCHEDULE):
+        for path in (BULK, effect_page(collector, "twice"), PAUSE, PAUSE, SCHEDULE):
             form, head = Form(client, path), j.head()
             assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
             assert form.send(data=form.data | {"reason": " "}).status_code == 400
@@ -134,7 +136,7 @@ def test_job_is_offered_only_the_actions_that_apply(collector: Collector) -> Non
 def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path) -> None:
     app, started, release = App(tmp_path), threading.Event(), threading.Event()
 
-    @app.effect(key=lambda name: name)
+    @app.effect(once_per=lambda name: name)
     def send(name: str) -> str:
         if name == "running":
             started.set()
