@@ -19,7 +19,7 @@ from journal._core.removal import erasure
 from journal._core.reports import details, failures, overview, search
 from journal._core.reports.search import check_id
 from journal._core.requests import Context, Steps
-from journal._core.validation import check_function, check_int, check_reason, nanoseconds
+from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
 from journal._support.sizes import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal
@@ -206,7 +206,7 @@ class Admin:
         for each interval, oldest first.
 
         On a busy journal the period is shortened, so that it covers at most 1,000 finished jobs and 1,000 submissions
-        to each handler's stream. A job whose data was removed with `erase` no longer counts as completed or cancelled.
+        to each handler's stream. A job whose data was removed with `erase` no longer counts as finished.
         """
         span = nanoseconds(to_seconds(period, "period", allow_zero=False))
         return overview.activity(self._ctx.store, self._ctx.now(), span, check_int(points, "points", 1))
@@ -242,6 +242,7 @@ class Admin:
         actor: str,
         reason: str,
         children: bool = False,
+        force: bool = False,
         expected_position: int | None = None,
     ) -> bool:
         """Cancel a job, so that it starts no more effects. Return `False` if there was nothing to cancel.
@@ -249,10 +250,12 @@ class Admin:
         This is `Job.cancel` for a job that you know by its handler's name and its ID. `actor` is your name and `reason`
         your explanation; both are stored.
 
-        With `children=True`, the jobs that it submitted are cancelled too. To act only if the job is unchanged since
-        you read it, pass its `JobInfo.position` as `expected_position`.
+        With `children=True`, the jobs that it submitted are cancelled too. With `force=True`, a handler that has
+        `on_cancel="raise"` is stopped without its cleanup. To act only if the job is unchanged since you read it, pass
+        its `JobInfo.position` as `expected_position`.
         """
-        steps = actions.cancel(reason, children, self._ctx, _finder(handler, id, expected_position), actor=actor)
+        find = _finder(handler, id, expected_position)
+        steps = actions.cancel(reason, self._ctx, find, children=children, force=force, actor=actor)
         return self._act("cancel", steps, actor, reason, handler=handler, op_id=str(id))
 
     def preview(self, action: Literal["retry", "cancel"], **filters: Unpack[JobFilter]) -> Preview:
@@ -270,6 +273,7 @@ class Admin:
         actor: str,
         reason: str,
         accept_changes: bool | Literal["as-new"] = False,
+        force: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> Applied:
         """Retry or cancel many jobs at once: those in a result of `Admin.preview`. Return how many were changed.
@@ -279,15 +283,18 @@ class Admin:
         another start. That job has then changed, and needs a new preview.
 
         `actor` is your name and `reason` your explanation; both are stored. With `accept_changes=True`, a retried job
-        whose replay took another path continues on the new path. `progress` is called with the number of jobs done so
-        far.
+        whose replay took another path continues on the new path. With `force=True`, a cancelled job does not clean up.
+        `progress` is called with the number of jobs done so far.
         """
         if not isinstance(preview, Preview):
             raise TypeError(f"preview must be the result of Admin.preview(), not {preview!r}")
         resuming.check_accept_changes(accept_changes)
+        check_bool(force, "force")
         if progress is not None:
             check_function(progress, "progress", ("done",))
-        steps = bulk.apply(self._ctx, preview, actor, reason, accept_changes=accept_changes, progress=progress)
+        steps = bulk.apply(
+            self._ctx, preview, actor, reason, accept_changes=accept_changes, force=force, progress=progress
+        )
         names = ", ".join(name for name, value in preview.filters.items() if value)  # Their values may be content.
         return self._act(f"{preview.action}_all", steps, actor, reason, filters=names)
 

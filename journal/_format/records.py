@@ -229,9 +229,9 @@ class ReplicaRecord(Stored, frozen=True, tag=20):
     at: int
 
 
-JobStatus = Literal["pending", "running", "waiting", "parked", "completed", "cancelled"]
+JobStatus = Literal["pending", "running", "waiting", "parked", "completed", "failed", "cancelled"]
 UNFINISHED: Final[tuple[JobStatus, ...]] = ("pending", "running", "waiting", "parked")
-FINISHED: Final[tuple[JobStatus, ...]] = ("completed", "cancelled")
+FINISHED: Final[tuple[JobStatus, ...]] = ("completed", "failed", "cancelled")
 STATUSES: Final = UNFINISHED + FINISHED
 
 Place = Literal["backlog", "behind", "ready", "claimed", "suspended", "checking", "holding", "done"]
@@ -251,9 +251,9 @@ WaitReason = Literal[
     "sleep", "event", "job", "delay", "limit", "paused", "retry", "grace", "in-flight", "restored", "storage-error"
 ]
 ParkReason = Literal[
-    "uncertain", "retries-exhausted", "failed", "conflict", "invalid-operation", "code-changed", "diverged"
+    "uncertain", "retries-exhausted", "error", "conflict", "invalid-operation", "code-changed", "diverged"
 ]
-CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry"]
+CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry", "cleanup"]
 Labels = tuple[tuple[str, str], ...]
 AcceptChanges = bool | Literal["as-new"]
 AS_NEW: Final = "as-new"
@@ -278,6 +278,14 @@ class Divergence(Stored, frozen=True):
     changed: tuple[str, ...] | None = None
 
 
+class Cancellation(Stored, frozen=True):
+    """A call of `cancel` that lets the handler clean up. `after` is the end of the log at that time."""
+
+    reason: str
+    actor: str | None
+    after: int
+
+
 class JobRecord(Stored, frozen=True, tag=7):
     """One change of a job, which holds the job's complete state. Only `jobs.model.states` writes one.
 
@@ -297,7 +305,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         actor: The operator who made this change, for the reason in `note`.
         traceback: The traceback of `error`, if the handler's own code raised it.
         worker: The host and the process of `owner`.
-        claim: For a job that was cancelled while it ran, the position of the claim of that execution.
+        claim: For a job that was changed while it ran, the position of the claim of that execution.
         is_isolated: Whether the job is running alone in its worker.
         ready_at: When a ready job became due.
         ready_after: A position that orders ready jobs with the same `ready_at`; 0 if the job is not ready.
@@ -322,6 +330,9 @@ class JobRecord(Stored, frozen=True, tag=7):
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
         not_before: The end of the submission's delay, or 0. Unlike `due_at`, it is kept while the job is parked.
+        cleans_up: Whether the handler that last claimed the job has `on_cancel="raise"`.
+        cancellation: Set once such a job has been asked to clean up.
+        forces_children: Whether `cancels_children` stops the descendants without letting them clean up.
     """
 
     handler: str
@@ -376,6 +387,9 @@ class JobRecord(Stored, frozen=True, tag=7):
     divergence: Divergence | None = None
     is_expired: bool = False
     not_before: int = 0
+    cleans_up: bool = False
+    cancellation: Cancellation | None = None
+    forces_children: bool = False
 
 
 class CallRecord(Stored, frozen=True, tag=8):
@@ -384,6 +398,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     Attributes:
         job: The result of `job_key`; empty for a direct call.
         kind: A `patch` is a call of `App.patched`. A `watch` notes that the job has waited for another job.
+            A `cleanup` notes which call raised `Cancelled`.
         key: The encoded key of the effect or step, or the encoded name of any other call. For a `watch`, a `job_key`.
         is_keyed: Whether the function was declared with `once_per=`.
         arguments: As a JSON object, an effect's arguments, or those of a step in a job that are compared and small.

@@ -61,6 +61,8 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
         fields["place"] = _take_place(fields)
         if fields["status"] == "pending":  # 0 meant that it was ready.
             fields["due_at"] = None
+        if (fields["status"], fields.get("reason")) == ("parked", "failed"):
+            fields["reason"] = "error"
 
 
 def _take_place(job: dict[str, Any]) -> records.Place:

@@ -24,7 +24,7 @@ from journal._support.variables import setting
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks
-from journal.errors import Key
+from journal.errors import Cancelled, Key
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -122,7 +122,7 @@ class JobScope(msgspec.Struct):
                 f"handler {job.handler!r} keeps catching the BaseException that suspends its job, and calling again; "
                 "catch only Exception, and with tenacity, retry only on retry_if_exception_type()"
             )
-            self.execution.park("failed", error)
+            self.execution.park("error", error)
             self.is_looping = True
             self.session.handle.log.emit(
                 "error", "suspension_caught", handler=job.handler, op_id=job.op_id, error=str(error)
@@ -166,6 +166,8 @@ class JobScope(msgspec.Struct):
     def _unwrap(self, result: Any) -> Any:
         if isinstance(result, Suspended):
             raise self._suspension()
+        if isinstance(result, Cancelled):
+            raise result
         return result
 
     def _suspension(self) -> Suspended:

@@ -358,15 +358,15 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
     Attributes:
         handler: The handler's name.
         id: The ID with which the job was submitted.
-        status: `pending` (not started or about to continue), `running`, `waiting`, `parked`, `completed` or
-            `cancelled`.
+        status: `pending` (not started or about to continue), `running`, `waiting`, `parked`, `completed`,
+            `failed` or `cancelled`.
         reason: Why the job has this status, or `None`. It is `erased` after `Admin.erase`.
 
             A parked job has one of these reasons:
 
             - `uncertain`: an effect may or may not have happened.
             - `retries-exhausted`: an effect, lookup, step or handler used all its attempts.
-            - `failed`: the handler did not catch an error such as `EffectFailedError`, or misused the library.
+            - `error`: the handler did not catch an error such as `EffectFailedError`, or misused the library.
             - `conflict`: a key was reused with other arguments, or the job waits for itself.
             - `invalid-operation`: the submitted value does not fit its type, or a function such as `labels` raised.
             - `code-changed`: an effect or step is no longer declared as before, or a stored result does not fit.
@@ -407,6 +407,7 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
         labels: The result of the handler's `labels` function.
         parent: The handler and the ID of the job that submitted this one, or `None`.
         worker: `<host>:<process ID>` while the job is running, and otherwise `None`.
+        is_cancelling: Whether the job was cancelled and has yet to finish its cleanup.
     """
 
     handler: str
@@ -428,6 +429,7 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
     labels: dict[str, str] = {}
     parent: tuple[str, str] | None = None
     worker: str | None = None
+    is_cancelling: bool = False
 
 
 class Recovered(msgspec.Struct, _Response, frozen=True):

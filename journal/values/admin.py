@@ -19,7 +19,7 @@ class JobFilter(TypedDict, total=False):
 
     Attributes:
         handler: The name of a handler.
-        status: "pending", "running", "waiting", "parked", "completed" or "cancelled".
+        status: "pending", "running", "waiting", "parked", "completed", "failed" or "cancelled".
         id: The job's complete ID.
         prefix: The start of the job's ID.
         labels: Labels that the job must all have, from the handler's `labels` option.
@@ -462,6 +462,7 @@ class Activity(msgspec.Struct, _Response, frozen=True):
         end: Its end, in the same unit. That instant is included.
         submitted: The number of jobs that were submitted in the interval.
         completed: The number that completed in it.
+        failed: The number that failed in it.
         cancelled: The number that were cancelled in it.
         unfinished: The number of unfinished jobs at `end`.
     """
@@ -470,5 +471,6 @@ class Activity(msgspec.Struct, _Response, frozen=True):
     end: int
     submitted: int
     completed: int
+    failed: int
     cancelled: int
     unfinished: int

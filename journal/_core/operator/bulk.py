@@ -57,13 +57,14 @@ def apply(
     reason: str,
     *,
     accept_changes: bool | Literal["as-new"],
+    force: bool,
     progress: Callable[[int], object] | None,
 ) -> Steps[Applied]:
     """Change the jobs of a preview that are still as it saw them. See `Admin.apply`."""
     jobs = yield Read(partial(_unchanged_jobs, planned=planned), is_long=True)
     changes: dict[str, batches.Change] = {
         "retry": partial(resuming.retry_write, accept_changes=accept_changes, actor=actor, note=reason),
-        "cancel": partial(cancelling.cancel_write, reason=reason, actor=actor),
+        "cancel": partial(cancelling.cancel_write, reason=reason, actor=actor, force=force),
     }
     changed = yield from batches.change_all(
         ctx, jobs, changes[planned.action], through=planned.position, progress=progress

@@ -264,7 +264,11 @@ class _Plan:
         if isinstance(record, LabelRecord):
             return replace(record, labels=())
         content = CONTENT_FIELDS[type(record)]
-        texts = ["error", "traceback"] if is_erased(record) else ["error", "traceback", "note", "divergence"]
+        texts = (
+            ["error", "traceback"]
+            if is_erased(record)
+            else ["error", "traceback", "note", "divergence", "cancellation"]
+        )
         is_decision = isinstance(record, EffectEntry) and (record.via is VIA_RESOLVE or record.phase is CLEARED)
         is_decision = is_decision and record.phase is not LATE  # The reason of a late event is its outcome.
         if is_decision or (getattr(record, "status", None) == "cancelled" and not is_erased(record)):

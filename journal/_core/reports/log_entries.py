@@ -35,6 +35,7 @@ JOB_EVENTS: Final = {
     "waiting": "job_suspended",
     "parked": "job_parked",
     "completed": "job_completed",
+    "failed": "job_failed",
     "cancelled": "job_cancelled",
 }
 """The log event for a job's record with each status."""

@@ -187,9 +187,11 @@ def activity(store: Store, now: int, span: int, points: int) -> list[Activity]:
     current = _handler_statuses(store, handlers, now)
     unfinished, series = sum(getattr(handler, name) for handler in current for name in UNFINISHED), []
     for age in range(points):
-        added, completed, cancelled = (counts[kind, age] for kind in ("submitted", "completed", "cancelled"))
-        series.append(Activity(now - (age + 1) * width, now - age * width, added, completed, cancelled, unfinished))
-        unfinished = max(0, unfinished - added + completed + cancelled)
+        added, *ended = (counts[kind, age] for kind in ("submitted", "completed", "failed", "cancelled"))
+        series.append(
+            Activity(now - (age + 1) * width, now - age * width, added, ended[0], ended[1], ended[2], unfinished)
+        )
+        unfinished = max(0, unfinished - added + sum(ended))
     return series[::-1]
 
 

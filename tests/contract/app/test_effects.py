@@ -96,7 +96,7 @@ def test_permanent_failure_is_repeated_only_after_resolve(service: Service, idem
     service.recover()
     job.retry()
     service.recover()
-    assert (status(job), job.info().key, send.count) == (("parked", "failed"), service.charge_key, 1)
+    assert (status(job), job.info().key, send.count) == (("parked", "error"), service.charge_key, 1)
     service.resolve(service.charge_key, NotPerformed())
     service.recover()
     assert job.result(0) == "ch_1"

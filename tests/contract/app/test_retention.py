@@ -341,7 +341,7 @@ def test_job_that_waits_for_an_expired_child_is_parked(shop: Shop, wait: str) ->
     (job,) = submit(shop.handler(parent, "parent"), "p")
     shop.recover()
 
-    assert (status(job), len(shop.runs)) == (("parked", "failed"), 2)
+    assert (status(job), len(shop.runs)) == (("parked", "error"), 2)
     assert "retention" in job.info().error
 
 
@@ -370,7 +370,7 @@ def test_expired_key_parks_a_job_and_is_new_after_forget_after(shop: Shop, name:
     shop.recover(0, MONTH - DAY - 1)
     with pytest.raises(EffectPrunedError):
         getattr(shop, name)(1)
-    assert (status(early), len(shop.runs)) == (("parked", "failed"), 1)
+    assert (status(early), len(shop.runs)) == (("parked", "error"), 1)
 
     shop.recover(1)
     (late,) = submit(orders, "late")
@@ -841,7 +841,7 @@ def test_job_is_parked_if_what_it_has_just_read_is_deleted(
 
     other.recover()
 
-    assert (status(job), other.runs) == (("parked", "failed"), [])
+    assert (status(job), other.runs) == (("parked", "error"), [])
 
 
 def test_direct_call_continues_if_its_earlier_failure_expires_meanwhile(

@@ -48,7 +48,7 @@ def test_delivery_just_before_suspension_is_not_lost(service: Service, value: An
     assert job.result(0) == value
 
 
-@pytest.mark.parametrize("options,end", [({}, ("parked", "failed")), ({"default": None}, ("waiting", "sleep"))])
+@pytest.mark.parametrize("options,end", [({}, ("parked", "error")), ({"default": None}, ("waiting", "sleep"))])
 def test_expiry_is_final(service: Service, options: Any, end: Any) -> None:
     job = service.job(lambda _: service.wait_for("approval", timeout=10, **options), service.nap)
     service.recover(0, 10)

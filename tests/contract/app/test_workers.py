@@ -170,7 +170,7 @@ def test_lifespan_runs_handlers_on_the_application_loop(app: App) -> None:
 
 
 @pytest.mark.parametrize("uses_task_group", [False, True])
-@pytest.mark.parametrize("error,end", [(NotPerformed(), ("waiting", "retry")), (Boom(), ("parked", "failed"))])
+@pytest.mark.parametrize("error,end", [(NotPerformed(), ("waiting", "retry")), (Boom(), ("parked", "error"))])
 def test_failing_branch_lets_running_effects_finish(
     app: App, uses_task_group: bool, error: Exception, end: Any
 ) -> None:

@@ -80,7 +80,7 @@ def test_awaiting_a_plain_wrapper_is_an_error_before_anything_runs(app: App, kin
     job = fulfil.submit(1, id="a")
     app.recover()
 
-    assert status(job) == ("parked", "failed")
+    assert status(job) == ("parked", "error")
     assert "async def behind a plain decorator" in str(job.info().error)
     assert list(app.journal.effects()) == []
 
@@ -100,7 +100,7 @@ def test_body_that_never_started_runs_after_a_fix(path: Path, body: Any, idempot
     with contextlib.closing(App(path)) as app:
         job = deploy(app, traced(body))
         app.recover()
-        assert status(job) == ("parked", "failed")
+        assert status(job) == ("parked", "error")
         assert "the effect's decorator returned a" in str(job.info().error)
 
     with contextlib.closing(App(path)) as app:

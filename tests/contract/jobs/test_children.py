@@ -131,7 +131,7 @@ def test_cancelled_child_parks_a_parent_that_does_not_catch_the_error(site: Site
     site.recover()
     child.job("c").cancel("fraud")
     site.recover()
-    assert (status(job), "fraud" in job.info().error) == (("parked", "failed"), True)
+    assert (status(job), "fraud" in job.info().error) == (("parked", "error"), True)
 
 
 def test_child_that_finishes_just_before_the_suspension_wakes_its_parent(site: Site, app: App) -> None:
@@ -174,7 +174,7 @@ def test_misused_result_parks_at_once(site: Site, app: App, mistake: str, text: 
     }
     job = app.handler(name="parent")(lambda _: calls[mistake]()).submit(1, id="p")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "failed"), True)
+    assert (status(job), text in job.info().error) == (("parked", "error"), True)
 
 
 def test_wait_for_a_job_that_does_not_exist_yet_is_retried(site: Site, app: App) -> None:

@@ -92,7 +92,7 @@ def test_retry_runs_a_failed_step_again_unless_the_handler_went_on(site: Site, a
     answer = app.step(name="answer", permanent=Boom)(lambda: ask())
     job = app.handler(name="reply")(lambda _: answer()).submit(1, id="a")
     site.run()
-    assert status(job) == ("parked", "failed")
+    assert status(job) == ("parked", "error")
 
     job.retry()
     site.run()
@@ -111,7 +111,7 @@ def test_step_whose_result_cannot_be_stored_runs_once(site: Site, app: App) -> N
     job = app.handler(name="work")(lambda _: ask()).submit(1, id="a")
     site.run()
 
-    assert (status(job), paid.count) == (("parked", "failed"), 1)
+    assert (status(job), paid.count) == (("parked", "error"), 1)
 
 
 def test_lookup_completes_an_idempotent_effect_that_has_run_out_of_attempts(site: Site, app: App) -> None:
@@ -195,13 +195,13 @@ def test_misuse_inside_a_call_parks_at_once(site: Site, app: App, kind: str) -> 
     job = app.handler(name="work")(lambda _: call()).submit(1, id="a")
     site.run()
 
-    assert (status(job), body.count) == (("parked", "failed"), 1)
+    assert (status(job), body.count) == (("parked", "error"), 1)
 
 
 def test_handler_result_that_cannot_be_stored_parks_at_once(site: Site, app: App) -> None:
     job = app.handler(name="work")(lambda _: object()).submit(1, id="a")
     site.recover()
-    assert status(job) == ("parked", "failed")
+    assert status(job) == ("parked", "error")
 
 
 @pytest.mark.parametrize(

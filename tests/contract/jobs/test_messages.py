@@ -52,7 +52,7 @@ def test_sleep_may_be_repeated_and_may_end_at_a_time(site: Site, app: App) -> No
 def test_bad_duration_parks_at_once(site: Site, app: App, duration: Any, text: str) -> None:
     job = app.handler(name="work")(lambda _: app.sleep("nap", duration)).submit(1, id="a")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "failed"), True)
+    assert (status(job), text in job.info().error) == (("parked", "error"), True)
 
 
 def test_two_waits_in_progress_cannot_share_a_name(site: Site, app: App) -> None:
@@ -62,7 +62,7 @@ def test_two_waits_in_progress_cannot_share_a_name(site: Site, app: App) -> None
 
     job = work.submit(1, id="a")
     site.recover()
-    assert (status(job), "at once" in job.info().error) == (("parked", "failed"), True)
+    assert (status(job), "at once" in job.info().error) == (("parked", "error"), True)
 
 
 @pytest.mark.parametrize("ids", [(None, None), ("1", "2")])
@@ -207,7 +207,7 @@ def test_source_that_answered_a_wait_cannot_be_removed(site: Site, app: App) -> 
 def test_bad_sources_park_at_once(site: Site, app: App, sources: Any, text: str) -> None:
     job = app.handler(name="work")(lambda _: app.wait_any("decision", sources)).submit(1, id="a")
     site.recover()
-    assert (status(job), text in job.info().error) == (("parked", "failed"), True)
+    assert (status(job), text in job.info().error) == (("parked", "error"), True)
 
 
 def test_sleeping_job_shows_when_it_is_due(site: Site, app: App) -> None:

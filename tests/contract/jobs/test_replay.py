@@ -440,7 +440,7 @@ def test_sleep_with_a_random_name_parks_the_job(site: Site, app: App) -> None:
 
     job = fulfil.submit(1, id="a")
     site.run()
-    assert status(job) == ("parked", "failed")
+    assert status(job) == ("parked", "error")
     assert "a wait has a new name in each execution" in job.info().error
     job.retry()
     assert site.recover().waiting == 1

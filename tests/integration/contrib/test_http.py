@@ -191,7 +191,7 @@ def test_request_with_its_own_key_parks_the_job(app: App, server: Server) -> Non
     job = orders.submit(7, id="7")
     app.recover()
 
-    assert (job.info().status, job.info().reason, server.keys) == ("parked", "failed", [])
+    assert (job.info().status, job.info().reason, server.keys) == ("parked", "error", [])
     assert "the request has another" in str(job.info().error)
 
 
@@ -456,7 +456,7 @@ def test_invalid_argument_is_an_error_and_a_retry_sends_once(
     job = orders.submit(7, id="7")
     with client:
         app.recover()
-        assert job.info().reason == "failed"
+        assert job.info().reason == "error"
         assert message in str(job.info().error)
         job.retry()
         app.recover()

@@ -391,13 +391,13 @@ def test_error_that_a_replay_would_repeat_parks_the_job_at_once(app: App) -> Non
 
     job = answer.submit("go", id="1")
     app.recover()
-    assert job.info().reason == "failed"
+    assert job.info().reason == "error"
 
 
 def test_uncaught_rejection_parks_the_job_until_it_is_retried(app: App, clock: ManualClock) -> None:
     job = submit(app, new_agent(app, scripted(["re_7"]), model=failing([ModelHTTPError(401, "m", "bad key")])))
     fast_forward(app, clock)
-    assert (job.info().reason, job.info().error.partition(":")[0]) == ("failed", "ModelHTTPError")
+    assert (job.info().reason, job.info().error.partition(":")[0]) == ("error", "ModelHTTPError")
     job.retry()
     fast_forward(app, clock)
     assert job.result(0) == "re_7"

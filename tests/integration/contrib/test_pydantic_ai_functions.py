@@ -89,7 +89,7 @@ AGENT_PLACES: dict[str, Callable[[Any], dict[str, Any]]] = {
 def check_refused(app: App, job: Any, name: str) -> None:
     app.recover()
     info = job.info()
-    assert (info.status, info.reason) == ("parked", "failed")
+    assert (info.status, info.reason) == ("parked", "error")
     assert f"['{name}']" in info.error
     assert "repeatable=" in info.error
     assert [entry for entry in app.journal.log() if entry.kind == "durability/step"] == []
@@ -197,7 +197,7 @@ def test_tool_that_waits_is_refused_before_it_runs(app: App) -> None:
 
     job = submit(app, new_agent(app, tools=[ask]))
     app.recover()
-    assert (job.info().reason, list(app.journal.effects())) == ("failed", [])
+    assert (job.info().reason, list(app.journal.effects())) == ("error", [])
     assert "durable=False" in job.info().error
 
 

@@ -387,7 +387,7 @@ def test_open_transaction_parks_the_job_as_failed_and_not_as_uncertain(app: App,
     job = orders.submit(7, id="7")
     app.recover()
 
-    assert (job.info().status, job.info().reason, on_postgres.payments()) == ("parked", "failed", 0)
+    assert (job.info().status, job.info().reason, on_postgres.payments()) == ("parked", "error", 0)
     assert "already in one" in str(job.info().error)
 
 

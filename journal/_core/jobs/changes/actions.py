@@ -49,14 +49,22 @@ def retry(
 
 
 def cancel(
-    reason: Any, children: Any, ctx: Context, find: Find, commit: Commit = commit_unrecorded, actor: str | None = None
+    reason: Any,
+    ctx: Context,
+    find: Find,
+    commit: Commit = commit_unrecorded,
+    *,
+    children: Any,
+    force: Any,
+    actor: str | None = None,
 ) -> Steps[bool]:
     """Cancel a job, and return whether there was anything to cancel. See `Job.cancel`."""
     reason = check_name(reason, "reason", REASON_BYTES_MAX, empty=True)
     check_bool(children, "children")
+    check_bool(force, "force")
     if children:
-        return (yield from cancelling.cancel_with_children(ctx, find, reason, actor))
-    change = partial(cancelling.cancel_write, reason=reason, actor=actor)
+        return (yield from cancelling.cancel_with_children(ctx, find, reason, actor, force=force))
+    change = partial(cancelling.cancel_write, reason=reason, actor=actor, force=force)
     return (yield from commit(partial(_decide, change, find, ctx.now())))
 
 

@@ -2,6 +2,9 @@
 
 A job is marked in the commit that cancels it, and the mark is removed when all descendants are cancelled. Until then a
 worker that is about to claim a descendant cancels it instead. If the caller dies, a worker sees the mark and continues.
+
+A job that cleans up only gets a `Cancellation`, and ends when its handler does. The jobs that it submits from then on
+are part of its cleanup, so they are spared.
 """
 
 from __future__ import annotations
@@ -17,23 +20,26 @@ from journal._core.jobs.changes.batches import change_all
 from journal._core.jobs.changes.endings import finish
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
-from journal._core.jobs.model.states import appended, change, combine
+from journal._core.jobs.model.states import appended, change, claim_position, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, WAITERS, Topic, key_of
-from journal._format.records import UNFINISHED, JobRecord
+from journal._format.records import UNFINISHED, Cancellation, JobRecord
 from journal._store import WATCHED, Decision, Reader, Row, SpaceClass, Write
 
 
-def cancel_with_children(ctx: Context, find: reading.Find, reason: str, actor: str | None) -> Steps[bool]:
+def cancel_with_children(
+    ctx: Context, find: reading.Find, reason: str, actor: str | None, *, force: bool
+) -> Steps[bool]:
     """Cancel a job and its descendants, and return whether any of them was unfinished. See `Job.cancel`."""
     at = ctx.now()
 
     def decide(reader: Reader, _: object) -> Write:
         row = find(reader)
-        if row.record.status not in UNFINISHED:
-            return change(row, "mark", at, cancels_children=True, note=reason)
-        write = cancel_write(reader, row, at, reason=reason, actor=actor, cancels_children=True)
+        mark = {"cancels_children": True, "forces_children": force}
+        if not can_cancel(row.record, force=force):
+            return change(row, "mark", at, note=reason, **mark)
+        write = cancel_write(reader, row, at, reason=reason, actor=actor, force=force, **mark)
         write.answer = True
         return write
 
@@ -47,7 +53,7 @@ def cancel_with_children(ctx: Context, find: reading.Find, reason: str, actor: s
 class Walk:
     """Cancels the descendants of a marked job, a batch at a time. It must not be used again after an error.
 
-    A job can submit children until it is cancelled, so the walk is repeated until it finds only finished jobs.
+    A job can submit children until it is cancelled, so the walk is repeated until it finds nothing to cancel.
     """
 
     def __init__(self, ctx: Context, root: JobRecord) -> None:
@@ -62,9 +68,10 @@ class Walk:
         """Cancel the next batch, or remove the mark."""
         ctx, root = self._ctx, self._root
         jobs = yield Read(lambda _: list(islice(self._jobs, batches.BATCH_JOBS)), is_long=True)
-        if unfinished := [job for job in jobs if job.status in UNFINISHED]:
+        targets = yield Read(lambda reader: [job for job in jobs if _is_target(reader, root, job)], is_long=True)
+        if targets:
             self._has_found = True
-            self.count += yield from change_all(ctx, unfinished, partial(_cancel_below, root))
+            self.count += yield from change_all(ctx, targets, partial(_cancel_below, root))
         elif not jobs and self._has_found:
             self._jobs, self._has_found = _descendants(ctx.store, root), False
         elif not jobs:
@@ -97,9 +104,26 @@ def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader, _: object) -> 
     return Write()
 
 
+def _is_target(reader: Reader, root: JobRecord, job: JobRecord) -> bool:
+    """Return whether a descendant of the marked job `root` has yet to be cancelled."""
+    if not can_cancel(job, force=root.forces_children):
+        return False
+    while not root.forces_children and job.operation > root.operation:
+        (parent,) = reader.get([JOBS + job.parent])
+        if parent is None:
+            break
+        if parent.record.cancellation and job.operation > parent.record.cancellation.after:
+            return False
+        job = parent.record
+    return True
+
+
 def _cancel_below(root: JobRecord, reader: Reader, row: Row[JobRecord], at: int) -> Write:
-    reason = root.note if root.note is not None else root.reason
-    return cancel_write(reader, row, at, reason=reason or "", actor=root.actor)
+    if not _is_target(reader, root, row.record):
+        return Write()
+    source = root.cancellation or root
+    reason = root.note if root.note is not None else source.reason
+    return cancel_write(reader, row, at, reason=reason or "", actor=source.actor, force=root.forces_children)
 
 
 def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
@@ -111,14 +135,25 @@ def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
     return write
 
 
-def cancel_write(reader: Reader, row: Row[JobRecord], at: int, **fields: Any) -> Write:
-    """Return the write that cancels a job, unless it has finished. A running execution keeps its claim until it ends."""
+def can_cancel(job: JobRecord, *, force: bool) -> bool:
+    """Return whether cancelling would change a job. Only `force` stops one that is cleaning up."""
+    return job.status in UNFINISHED and (force or job.cancellation is None)
+
+
+def cancel_write(
+    reader: Reader, row: Row[JobRecord], at: int, *, reason: str, actor: str | None, force: bool, **fields: Any
+) -> Write:
+    """Return the write that cancels a job, or asks it to clean up. A running execution keeps its claim until it ends."""
     job = row.record
-    if job.status not in UNFINISHED:
+    if not can_cancel(job, force=force):
         return Write()
+    if job.cleans_up and not force:
+        fields.update(cancellation=Cancellation(reason, actor, reader.head()), actor=actor, note=reason)
+        return change(row, "interrupt" if job.owner else "wake", at, **fields)
+    fields.update(reason=reason, actor=actor)
     if job.owner:
         kept = {name: getattr(job, name) for name in ("owner", "worker", "counts", "permit", "is_isolated")}
-        writes = [change(row, "cancel", at, claim=row.position, **kept, **fields)]
+        writes = [change(row, "cancel", at, claim=claim_position(row), **kept, **fields)]
     else:
         writes = finish(reader, row, "cancel", at, awaited_limits=(), **fields)
     if reader.get([WATCHED + key_of(job)])[0]:
@@ -143,7 +178,7 @@ def retire(ctx: Context, handler: str, reason: str, actor: str) -> Steps[int]:
     retirement = records.PauseRecord("handler", handler, ctx.now(), state="retired", actor=actor, note=reason)
     yield Decision(lambda reader, _: replace_pause(reader.get([keys.pause_key("handler", handler)])[0], retirement))
     jobs = yield Read(lambda reader: [row.record for row in reading.list_jobs(reader, handler, UNFINISHED)])
-    count = yield from change_all(ctx, jobs, partial(cancel_write, reason=reason, actor=actor))
+    count = yield from change_all(ctx, jobs, partial(cancel_write, reason=reason, actor=actor, force=True))
     removed = [(store.HANDLERS + handler.encode(), None), (reading.handler_cursor_key(handler), None)]
     yield Write(rows=removed, space_class=SpaceClass.CLEANUP)
     return count

@@ -1,4 +1,4 @@
-"""Ending an execution: the job completes, waits, is parked or is released."""
+"""Ending an execution: the job finishes, waits, is parked or is released."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from journal import _store as store
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs.limits.limits import LimitStates, has_just_joined
 from journal._core.jobs.model import reading, topics
-from journal._core.jobs.model.states import Transition, change, combine, fresh_budgets, supersede
+from journal._core.jobs.model.states import Transition, change, claim_position, combine, fresh_budgets, supersede
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, Topic, key_of
 from journal._format.records import CallRecord, EffectEntry, JobRecord, ParkReason, WaitReason
@@ -56,6 +56,8 @@ _STORED_FIELDS: Final = (
     *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence"),
 )
 """The fields of an `Ending` that are copied to the job's record."""
+FINAL_EVENTS: Final = ("complete", "fail", "cancel")
+"""The events of the endings after which a job does not run again."""
 
 
 def release(job: JobRecord) -> Ending:
@@ -71,21 +73,16 @@ def death(job: JobRecord, retry: Retry, error: str) -> Ending:
     return Ending(event="release", error=error, failures=failures, deaths=job.deaths + 1)
 
 
-def claim_position(row: Row[JobRecord]) -> int:
-    """Return the position of the claim of a job that has an owner."""
-    return row.record.claim or row.position
-
-
 def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decision:
     """Act like `end_execution`, but return a plain write if possible. If that conflicts, use `end_execution`."""
     job = claim.record
-    is_complete = ending.event == "complete"
+    is_final = ending.event in FINAL_EVENTS
     has_reservations = job.awaited_limits and not ending.has_used_reservations
-    has_follow_up = is_complete and (job.order or not ending.is_settled)
+    has_follow_up = is_final and (job.order or not ending.is_settled)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
         return end_execution(claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
-    if is_complete:
+    if is_final:
         write.guards[WATCHED + key_of(job)] = 0
     return write
 
@@ -111,10 +108,12 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
             writes = finish(
                 reader, row, "release", at, reason=row.record.reason, actor=row.record.actor, awaited_limits=()
             )
-        elif ending.event == "complete":
-            writes = finish(reader, row, "complete", at, is_settled=ending.is_settled, **_fields(job, ending))
+        elif ending.event in FINAL_EVENTS:
+            writes = finish(reader, row, ending.event, at, is_settled=ending.is_settled, **_fields(job, ending))
             if watched:
                 writes += topics.wake_watchers(reader, job, at)
+        elif row.record.cancellation != job.cancellation:
+            writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:
             writes = _suspend(reader, row, ending, at, counts)
         return combine([*writes, *counts.writes()])
@@ -125,6 +124,8 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
     fields = {name: getattr(ending, name) for name in _STORED_FIELDS}
     fields["failures"] = job.failures if ending.failures is None else ending.failures
+    if ending.event == "cancel" and job.cancellation:
+        fields.update(reason=job.cancellation.reason, actor=job.cancellation.actor)
     return fields
 
 
@@ -157,7 +158,7 @@ def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
         return True
     if reason == "uncertain":
         return entry.phase is not records.UNCERTAIN and entry.reason != "proof-rejected"
-    return reason == "failed" and entry.phase is not records.FAILED
+    return reason == "error" and entry.phase is not records.FAILED
 
 
 def finish(
@@ -175,7 +176,7 @@ def finish(
         for call, state in _unsettled_effects(reader, job):
             quiet_times[Topic.SETTLEMENT + call.record.key] = _quiet_at(state.record, at)
             # A cancelled job's failed idempotent effect stays as it is, so that other callers can retry it.
-            if is_open(state) and (event == "complete" or state.record.phase is not records.FAILED):
+            if is_open(state) and (event in ("complete", "fail") or state.record.phase is not records.FAILED):
                 writes.append(supersede(call, at, due_at=0, failed_lookups=0, traceback=None))
     pending = {topic: time for topic, time in quiet_times.items() if time > at}
     if job.order and job.place != "behind":

@@ -66,6 +66,8 @@ class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
     debounce: Debounce | None = None
     limits: tuple[LimitUse, ...] = ()
     on_diverged: Literal["park", "continue"] = "park"
+    permanent: tuple[type[Exception], ...] = ()
+    on_cancel: Literal["stop", "raise"] = "stop"
     schedule: ScheduleSpec | None = None
 
     @property

@@ -442,4 +442,5 @@ def info_of(row: Row[JobRecord]) -> JobInfo:
         labels=dict(job.labels),
         parent=(keys.split_job_key(job.parent)[0], job.parent_id) if job.parent else None,
         worker=job.worker if job.status == "running" else None,
+        is_cancelling=job.cancellation is not None and job.status in records.UNFINISHED,
     )

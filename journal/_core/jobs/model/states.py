@@ -22,7 +22,9 @@ from journal._store import (
     index_keys,
 )
 
-Transition = Literal["queue", "delay", "claim", "complete", "wait", "park", "release", "wake", "retry", "cancel"]
+Transition = Literal[
+    "queue", "delay", "claim", "complete", "fail", "wait", "park", "release", "wake", "retry", "cancel"
+]
 
 TRANSITIONS: Final[dict[str, dict[JobStatus, JobStatus]]] = {
     # A worker has seen the job but cannot run it yet.
@@ -30,6 +32,7 @@ TRANSITIONS: Final[dict[str, dict[JobStatus, JobStatus]]] = {
     "delay": {"pending": "waiting", "waiting": "waiting", "parked": "waiting"},
     "claim": {"pending": "running", "waiting": "running"},
     "complete": {"running": "completed"},
+    "fail": {"running": "failed"},
     "wait": {"running": "waiting"},
     "park": {"pending": "parked", "waiting": "parked", "running": "parked"},
     # The execution ended without a result: its worker stopped or died, or the job was cancelled.
@@ -41,7 +44,9 @@ TRANSITIONS: Final[dict[str, dict[JobStatus, JobStatus]]] = {
 }
 """The events that set a job's status: the statuses in which each applies, and the status that follows."""
 
-Move = Literal["fire", "advance", "notify", "watch", "unassign", "settle", "leave", "mark", "unmark", "erase"]
+Move = Literal[
+    "fire", "advance", "notify", "watch", "unassign", "interrupt", "settle", "leave", "mark", "unmark", "erase"
+]
 
 MOVES: Final[dict[str, dict[Place, Place]]] = {
     # The deadline has passed. The job keeps its status and its reason until it is claimed.
@@ -54,10 +59,12 @@ MOVES: Final[dict[str, dict[Place, Place]]] = {
     "watch": {"checking": "suspended", "suspended": "suspended"},
     # The only worker that could claim the job has stopped.
     "unassign": {"ready": "ready"},
+    # A running job is asked to clean up. Its execution can record nothing more, and the next one raises `Cancelled`.
+    "interrupt": {"claimed": "claimed"},
     # An effect of a finished job can no longer happen. When none can, the job leaves its group.
     "settle": {"holding": "holding"},
     "leave": {"holding": "done"},
-    # The cancellation of a finished job's descendants starts or ends, or the job's content is erased.
+    # The cancellation of a job's descendants starts or ends, or the job's content is erased.
     **{event: {place: place for place in get_args(Place)} for event in ("mark", "unmark", "erase")},
 }
 """The events that keep a job's status and its fields: the places in which each applies, and the place that follows."""
@@ -81,6 +88,8 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
     """
     job = row.record
     if event in MOVES:
+        if job.owner:
+            fields["claim"] = claim_position(row)
         return _append(row, replace(job, at=at, previous=row.position, place=MOVES[event][job.place], **fields))
     is_behind = fields.pop("is_behind", job.place == "behind")
     job = replace(job, at=at, previous=row.position, status=TRANSITIONS[event][job.status], **_STATUS_FIELDS | fields)
@@ -89,6 +98,11 @@ def change(row: Row[JobRecord], event: Transition | Move, at: int, **fields: Any
         return _append(row, replace(job, place=place, ready_at=0, ready_after=0))
     ready_after = job.ready_after or row.position or job.operation
     return _append(row, replace(job, place=place, ready_at=job.ready_at or at, ready_after=ready_after))
+
+
+def claim_position(row: Row[JobRecord]) -> int:
+    """Return the position of the claim of a job that has an owner."""
+    return row.record.claim or row.position
 
 
 def _place_of(job: JobRecord, *, is_behind: bool) -> Place:
@@ -119,7 +133,8 @@ def notify(row: Row[JobRecord], at: int) -> Write:
 
 def erase(row: Row[JobRecord], at: int, **signature: Any) -> Write:
     """Return the write that appends a copy of a finished job without its content."""
-    return change(row, "erase", at, result=ERASED, reason="erased", error=None, traceback=None, labels=(), **signature)
+    blanks = dict.fromkeys(("error", "traceback", "cancellation"))
+    return change(row, "erase", at, result=ERASED, reason="erased", labels=(), **blanks, **signature)
 
 
 def expiry_marker(job: JobRecord, finished_at: int) -> JobRecord:

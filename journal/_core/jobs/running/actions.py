@@ -11,7 +11,7 @@ from journal._core.jobs.changes.actions import Decide
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running.branches import Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import diverge, reject_changed_value
+from journal._core.jobs.running.path import check_cancelled, diverge, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
 from journal._format.records import CallKind, CallRecord, MessageRecord
@@ -102,6 +102,7 @@ class RecordedAction:
         execution, open_call, call = self._execution, self._open_call, self._call
         yield from self._check_value()
         yield from execution.reach(open_call, call)
+        yield from check_cancelled(execution, open_call, call)
         if execution.history.record_of(call) is None and self._find_replaced():
             yield from execution.replay.catch_up(open_call)
             if replaced := self._find_replaced():

@@ -10,7 +10,7 @@ from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import diverge
+from journal._core.jobs.running.path import diverge, offer_cancellation
 from journal._core.requests import Block, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
@@ -18,6 +18,7 @@ from journal._store import Reader
 
 def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
     """Return when `wait` may be over, or raise `Suspended`. Call `Replay.unblock` once it is over."""
+    yield from offer_cancellation(execution, open_call)
     replay = execution.replay
     replay.block(open_call, wait)
     open_call.may_continue = False

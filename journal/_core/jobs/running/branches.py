@@ -60,6 +60,7 @@ class OpenCall(Sleeper, kw_only=True):
         can_block: False for a plain call on an event loop, which would stop the other branches while it waits.
         started_at: In monotonic seconds.
         call: The record that a cancellation of the call would be stored in.
+        cleanup: The record to store if the call raises `Cancelled`, or `None` if it may not raise that.
         may_continue: Whether the thing that a blocked call waits for may have changed.
         is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
         is_cancelled: Whether the handler has cancelled the call.
@@ -70,6 +71,7 @@ class OpenCall(Sleeper, kw_only=True):
     can_block: bool
     started_at: float
     call: CallRecord | None = None
+    cleanup: CallRecord | None = None
     may_continue: bool = False
     is_protected: bool = False
     is_cancelled: bool = False
@@ -162,6 +164,12 @@ class Replay:
                     self._remove(self.required, wait)
             return record
 
+    def require(self, call: CallRecord) -> None:
+        """Add a recorded call to `required`, unless it was reached."""
+        with self._lock:
+            if call_id(call) in self.unreached:
+                self.required[call_id(call)] = call
+
     def require_wait(self, wait: CallRecord, patch: CallId) -> None:
         """Add a recorded wait to `patched_waits`, unless it was reached or the handler has cancelled it."""
         with self._lock:
@@ -234,14 +242,15 @@ class Replay:
             self._line[0][2].wake()
 
     def find_missing(
-        self, open_call: OpenCall, calls: dict[CallId, CallRecord], patience: float
+        self, open_call: OpenCall, calls: dict[CallId, CallRecord], patience: float, until: CallId | None = None
     ) -> Steps[Missing | None]:
         """Wait until all `calls` are reached, which are `required` or `expected`. Otherwise return one that is missing.
 
         The call gives up if no call has progressed for `patience` seconds, plus the time that an execution first took
         to reach the missing one. `QUIET_SECONDS` replaces `patience` if no branch is left that could reach it.
+        The call `until` and those after it do not count.
         """
-        while (call := self._first(calls)) is not None:
+        while (call := self._first(calls)) is not None and call_id(call) != until:
             self._check()
             if not open_call.can_block or (open_call.is_main and call.is_main):
                 return Missing(call, is_certain=True)
@@ -256,12 +265,18 @@ class Replay:
             yield from self._hold_back(open_call)
         return None
 
-    def catch_up(self, open_call: OpenCall) -> Steps[None]:
-        """Wait for the branches that may still reach a recorded call."""
-        while open_call.can_block and (call := self._first(self.unreached)) is not None:
+    def catch_up(self, open_call: OpenCall, until: CallId | None = None) -> Steps[None]:
+        """Wait for the branches that may still reach a recorded call, or one that precedes the call `until`."""
+        while open_call.can_block and (call := self._first(self.unreached)) is not None and call_id(call) != until:
             self._check()
             if (open_call.is_main and call.is_main) or self._has_stalled(open_call, QUIET_SECONDS + call.age / 1e9):
                 return
+            yield from self._hold_back(open_call)
+
+    def wait_for_calls(self, open_call: OpenCall, goes_first: Callable[[OpenCall], bool]) -> Steps[None]:
+        """Wait until the other calls in progress for which `goes_first` is true have ended or are blocked."""
+        while open_call.can_block and any(map(goes_first, self.open_calls.copy() - {open_call, *self.blocked.copy()})):
+            self._check()
             yield from self._hold_back(open_call)
 
     def _hold_back(self, open_call: OpenCall) -> Steps[None]:

@@ -214,7 +214,7 @@ class EffectInJob(AppCall):
         if getattr(error, "has_happened", False):  # It was resolved as not performed while it ran.
             raise execution.park("uncertain", error)
         if marks.is_misuse(cause):
-            raise execution.park("failed", cause)
+            raise execution.park("error", cause)
         if self._budget.allows_run():
             self._protect(state)
             runs = self._budget.runs()

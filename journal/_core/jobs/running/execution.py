@@ -78,6 +78,7 @@ class Execution:
         patches: The answers that `App.patched` has chosen in this execution.
         last_seen: The highest position of an outcome that the handler has got.
         has_returned: Whether the handler's own function has returned.
+        is_cancelled: Whether a call has raised `Cancelled`.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
@@ -115,6 +116,7 @@ class Execution:
         self.patches: dict[str, bool] = {}
         self.last_seen = 0
         self.has_returned = False
+        self.is_cancelled = False
         self.is_dry = is_dry
         self.is_stopping = is_stopping
         self.on_suspend: Callable[[], None] = lambda: None
@@ -154,14 +156,16 @@ class Execution:
 
     # Calls
 
-    def enter(self, open_call: OpenCall, steps: Steps[T]) -> Steps[T | Suspended]:
+    def enter(self, open_call: OpenCall, steps: Steps[T]) -> Steps[T | Suspended | errors.Cancelled]:
         """Wrap a call at the moment when the handler makes it.
 
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
         return self._run(open_call, steps, list(self.recorder.notes.copy().values()))
 
-    def _run(self, open_call: OpenCall, steps: Steps[T], notes: list[Update]) -> Steps[T | Suspended]:
+    def _run(
+        self, open_call: OpenCall, steps: Steps[T], notes: list[Update]
+    ) -> Steps[T | Suspended | errors.Cancelled]:
         self.running.add(steps)
         try:
             self.check()
@@ -172,8 +176,8 @@ class Execution:
             return (yield from steps)
         except STORAGE_ERRORS as error:
             return self.postpone(error)
-        except Suspended as suspended:
-            return suspended
+        except (Suspended, errors.Cancelled) as signal:
+            return signal
         except _MISTAKES as error:
             marks.mark_misuse(error)
             raise
@@ -307,6 +311,11 @@ class Execution:
         """Park the job."""
         return self.suspend(Ending(event="park", reason=reason, error=self._text(error), **fields))
 
+    def fail(self, error: BaseException, traceback: str) -> Suspended:
+        """End the job as failed."""
+        failures = self.job.failures + 1
+        return self.suspend(Ending(event="fail", error=self._text(error), traceback=traceback, failures=failures))
+
     def postpone(self, error: BaseException) -> Suspended:
         """Make the job wait briefly after a storage error, without using up any of its retries."""
         return self.wait("storage-error", error, due_at=self.ctx.now() + nanoseconds(_STORAGE_DELAY_SECONDS))
@@ -349,6 +358,8 @@ class Execution:
     def ending(self, result: bytes | None = None) -> Ending:
         """Return the most important of the `endings`. If there is none, the job completes with `result`."""
         ending = max(self.endings, key=_precedence, default=Ending(event="complete", result=result))
+        if ending.event == "complete" and self.is_cancelled:
+            ending = Ending(event="cancel")
         return replace(
             ending,
             is_settled=all(key in self.settled for kind, key in self.history.calls if kind == "effect"),

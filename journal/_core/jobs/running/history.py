@@ -22,6 +22,7 @@ class History:
         results: By call, the row of the effect's last event, of the step's result or of the finished job that it
             waited for, as of the start of the execution.
         checked_waits: The waits that a patch can make required. None were recorded before an operator accepted changes.
+        cleanup: The record of the call that raised `Cancelled`, unless an operator has accepted changes since.
         last_wait: The wait that earlier executions started last, or `None`.
         submitted: By stream and ID, the operations that the job has submitted. They are read only if one has changed.
     """
@@ -31,6 +32,7 @@ class History:
         self.results: dict[CallId, Row[Any]] = {}
         self.inbox = topics.Inbox(key_of(job))
         self.checked_waits: list[CallRecord] = []
+        self.cleanup: CallRecord | None = None
         self.last_wait: CallRecord | None = None
         self.submitted: dict[str, dict[str, OperationRecord]] = {}
         self._job = job
@@ -96,7 +98,9 @@ class History:
             is_checked = checks_path and first_position(row) > self._job.path_accepted_at
             if call.kind == "patch" and call.answer == (1,) and not call.is_skipped and is_checked:
                 patch = name
-            if call.kind == "wait" and is_checked:
+            if call.kind == "cleanup" and first_position(row) > self._job.path_accepted_at:
+                self.cleanup = replay.required[name] = call
+            elif call.kind == "wait" and is_checked:
                 self.checked_waits.append(call)
                 if patch is not None:
                     replay.require_wait(call, patch)
@@ -111,6 +115,12 @@ class History:
         if call.seen_outcome or self.may_have_happened(call):
             return True
         return call.kind == "step" and call_id(call) in self.results
+
+    def require_effects(self, replay: Replay) -> None:
+        """Make a replay reach the calls that may have happened, even if its handler does not check its path."""
+        for name, call in replay.unreached.copy().items():
+            if self.may_have_happened(call) and first_position(self.calls[name]) > self._job.path_accepted_at:
+                replay.require(call)
 
     def may_have_happened(self, call: CallRecord) -> bool:
         """Return whether a call is an effect or a submission that may have acted on behalf of the job."""

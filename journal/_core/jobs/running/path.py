@@ -9,7 +9,7 @@ import math
 from collections.abc import Sequence
 
 from journal import errors
-from journal._codec.keys import decode_key
+from journal._codec.keys import decode_key, encode_key
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.branches import QUIET_SECONDS, Missing, OpenCall, call_id, first_position
@@ -18,12 +18,15 @@ from journal._core.jobs.running.matching import Identity
 from journal._core.jobs.running.retries import back_off, fail
 from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import AS_NEW, CallRecord, Divergence
+from journal._store import digest
+from journal._support.redaction import error_text
 
 
 def check_call(
     execution: Execution, open_call: OpenCall, spec: CallSpec, call: CallRecord, identity: Identity | None
 ) -> Steps[None]:
     """Park the job unless it may make a call of an effect or step. `identity` is `None` with `once_per`."""
+    yield from check_cancelled(execution, open_call, call)
     known = execution.history.record_of(call)
     if identity is not None:
         _check_excluded(execution, identity)
@@ -126,6 +129,63 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
             execution.replay.skippable.pop(name, None)
 
 
+def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
+    """Raise `Cancelled` from a call that raised it before, or from the first new call of a job that has to clean up.
+
+    A call that has its outcome or may have happened never raises it. A recorded wait does so in `offer_cancellation`.
+    """
+    if execution.job.cancellation is None or execution.is_cancelled:
+        return
+    history = execution.history
+    number = execution.count_use(("cleanup", call_id(call)))
+    key = encode_key((call.kind, digest(call.key).hex(), number))
+    cleanup = execution.new_call(open_call, "cleanup", key, call.name)
+    if history.record_of(cleanup):
+        open_call.is_protected = True
+        yield from _raise_cancelled(execution, open_call, cleanup)
+    known = history.record_of(call)
+    if history.cleanup or call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
+        return
+    open_call.cleanup = cleanup
+    if known is None or call.kind != "wait":
+        yield from offer_cancellation(execution, open_call)
+
+
+def offer_cancellation(execution: Execution, open_call: OpenCall) -> Steps[None]:
+    """Raise `Cancelled` if the job has to clean up, this call may raise it, and no other call does."""
+    if open_call.cleanup is not None and not execution.is_cancelled:
+        yield from _raise_cancelled(execution, open_call, open_call.cleanup)
+
+
+def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRecord) -> Steps[None]:
+    """Let the handler see all that happened before its cleanup. Then raise `Cancelled`, unless another call has."""
+    replay, history, name = execution.replay, execution.history, call_id(cleanup)
+    is_new = history.record_of(cleanup) is None
+
+    def goes_first(other: OpenCall) -> bool:
+        # An open effect may yet turn out to be uncertain. The handler's own task is the best place to raise.
+        is_recorded = other.call is not None and other.cleanup is None
+        return not execution.is_cancelled and (is_recorded or other.is_main)
+
+    yield from replay.catch_up(open_call, name)
+    if missing := (yield from replay.find_missing(open_call, replay.required, _patience(execution), name)):
+        raise diverge(execution, "clean up", missing)
+    if is_new:
+        yield from replay.wait_for_calls(open_call, goes_first)
+    yield from replay.take_turn(open_call, replay.outcomes.get(name, (math.inf, math.inf, 0)))
+    execution.check()
+    if (open_call.is_cancelled and is_new) or execution.count_use(errors.Cancelled):
+        replay.give_way(open_call)
+        return
+    open_call.is_protected = True  # From here on, cancelling the task must not hide the exception.
+    open_call.call = None
+    if is_new:
+        yield from execution.recorder.record(cleanup, answer=())
+    replay.reach(name)
+    execution.is_cancelled = True
+    raise errors.Cancelled(execution.job.cancellation and execution.job.cancellation.reason)
+
+
 def diverge(execution: Execution, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
     """End the execution because it has left the job's path."""
     if missing.call.kind == "wait":
@@ -175,17 +235,26 @@ def reject_sent_argument(execution: Execution, call: CallRecord, name: str) -> S
     return execution.park("code-changed", error)
 
 
-def conclude(execution: Execution, open_call: OpenCall, *, saves_notes: bool) -> Steps[None]:
+def conclude(
+    execution: Execution, open_call: OpenCall, failure: BaseException | None, *, saves_notes: bool
+) -> Steps[None]:
     """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
+
+    `failure` is the permanent exception that the handler has raised instead, if any. Even with `on_diverged="continue"`,
+    it ends only a job that has reached its effects, so that a bad release cannot end old jobs.
 
     With `saves_notes`, a replay will see the failures and cancellations that the handler has seen.
     """
     execution.has_returned = True
+    action = "complete the job"
+    if failure is not None:
+        action = f"end the job with {error_text(failure, execution.ctx.redact)}"
+        execution.history.require_effects(execution.replay)
     while (yield from _wait_for_branches(execution, open_call)) or execution.replay.required:
         if missing := (
             yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
         ):
-            raise diverge(execution, "complete the job", missing)
+            raise diverge(execution, action, missing)
     if saves_notes:
         yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.values()))
 
@@ -212,6 +281,8 @@ def _wait_for_branches(execution: Execution, open_call: OpenCall) -> Steps[bool]
 def _describe_call(call: CallRecord) -> str:
     """Return the name of an effect, a step, a submission or a delivery for an error message."""
     key = decode_key(call.key)
+    if call.kind == "cleanup":
+        return f"the cancellation at {call.name!r}"
     if call.kind == "submit":
         return f"the submission of {key[1]!r} to {call.name!r}"
     if call.kind == "deliver":

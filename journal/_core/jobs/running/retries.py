@@ -29,13 +29,22 @@ from recovery.retry import Retry
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 """A call that has met only `RetryAfter` for this long is exhausted, because that uses no attempts."""
 _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
-    errors.EffectFailedError: "failed",
-    errors.EffectPrunedError: "failed",
-    errors.WaitTimeoutError: "failed",
-    errors.JobCancelledError: "failed",
+    errors.EffectFailedError: "error",
+    errors.EffectPrunedError: "error",
+    errors.WaitTimeoutError: "error",
+    errors.JobFailedError: "error",
+    errors.JobCancelledError: "error",
     errors.EffectUncertainError: "uncertain",
     errors.EffectConflictError: "conflict",
 }
+_NEVER_PERMANENT: Final = (
+    errors.EffectConflictError,
+    errors.EffectInFlightError,
+    errors.EffectUncertainError,
+    errors.EffectUnresolvedError,
+    *STORAGE_ERRORS,
+)
+"""These leave open what has happened, so a handler's `permanent` does not cover them."""
 
 
 class RunTimeoutError(TimeoutError):
@@ -268,12 +277,14 @@ def _abandoned_failures(execution: Execution, call: CallRecord) -> int:
 
 def fail(execution: Execution, error: BaseException, traceback: str | None = None) -> Suspended:
     """End the execution because of an exception that the handler did not catch."""
-    for leaf in _leaves(error):
+    for leaf in leaves(error):
+        if ends_job(execution, leaf):
+            continue
         if reason := _PARKING_ERRORS.get(type(leaf)):
             key = getattr(leaf, "key", None)
             return execution.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
         if is_misuse(leaf):
-            return execution.park("failed", leaf, traceback=traceback)
+            return execution.park("error", leaf, traceback=traceback)
         if isinstance(leaf, STORAGE_ERRORS):
             return execution.postpone(leaf)
     failures = execution.job.failures + 1
@@ -282,9 +293,20 @@ def fail(execution: Execution, error: BaseException, traceback: str | None = Non
     return execution.park("retries-exhausted", error, failures=failures, traceback=traceback)
 
 
-def _leaves(error: BaseException) -> Iterator[BaseException]:
+def ends_job(execution: Execution, error: BaseException) -> bool:
+    """Return whether an exception is the job's `Cancelled` or is `permanent`. In a group, each member has to be."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(ends_job(execution, member) for member in error.exceptions)
+    if isinstance(error, errors.Cancelled):
+        return execution.is_cancelled
+    is_listed = isinstance(error, execution.handler.permanent)
+    return is_listed and not isinstance(error, _NEVER_PERMANENT) and not is_misuse(error)
+
+
+def leaves(error: BaseException) -> Iterator[BaseException]:
+    """Yield an exception, or the members of a group and of its subgroups."""
     if isinstance(error, BaseExceptionGroup):
         for member in error.exceptions:
-            yield from _leaves(member)
+            yield from leaves(member)
     else:
         yield error

@@ -98,7 +98,7 @@ class StepInJob:
         except CallbackError as wrapper:
             yield from self._after_failure(wrapper.error)
         except TypeError as error:  # The result cannot be stored.
-            raise execution.park("failed", error) from None  # Running it again would cost as much, and end the same.
+            raise execution.park("error", error) from None  # Running it again would cost as much, and end the same.
         return None
 
     def _after_failure(self, error: BaseException) -> Steps[None]:
@@ -118,7 +118,7 @@ class StepInJob:
         if fields["has_given_up"]:
             raise self._failure()
         if marks.is_misuse(error):
-            raise execution.park("failed", error)
+            raise execution.park("error", error)
         if is_exhausted:
             raise execution.park("retries-exhausted", error)
         if not isinstance(error, errors.RetryAfter):

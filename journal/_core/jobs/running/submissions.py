@@ -17,7 +17,7 @@ from journal._core.jobs.model.states import combine
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_path, reject_changed_value
+from journal._core.jobs.running.path import check_cancelled, check_path, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.log import append, tombstones
 from journal._core.log.hooks import Hooks
@@ -181,6 +181,7 @@ class Submitter(msgspec.Struct, frozen=True):
         for op_id, (payload, _) in drafts.items():
             key = encode_key((stream, op_id))
             calls[op_id] = execution.new_call(open_call, "submit", key, stream, value_hash=store.digest(payload))
+            yield from check_cancelled(execution, open_call, calls[op_id])
             # This precedes `reach`, which lets other branches submit.
             yield from self._check_value(execution, calls[op_id], op_id, drafts[op_id])
         replayed = set()

@@ -18,7 +18,7 @@ from journal._core.jobs.queue import intake
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import diverge
+from journal._core.jobs.running.path import check_cancelled, diverge, offer_cancellation
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
@@ -56,6 +56,7 @@ def _begin(
     if known is None and timeout is not None:  # A replay ignores the timeout, which may have become negative.
         call = replace(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
     yield from execution.reach(open_call, call)
+    yield from check_cancelled(execution, open_call, call)
     if known is None:
         _begin_new(execution, open_call, call)
         call = _count_renames(execution, call)
@@ -81,7 +82,7 @@ def _count_renames(execution: Execution, call: CallRecord) -> CallRecord:
             f"a wait has a new name in each execution ({last.name!r}, then {call.name!r}), so it starts again each "
             "time; use a name without random values or the current time"
         )
-        raise execution.park("failed", error)
+        raise execution.park("error", error)
     return replace(call, runs=renames, generation=generation)
 
 
@@ -101,7 +102,11 @@ def _block(
 def _take_turn(execution: Execution, open_call: OpenCall, ready_at: int | None, position: int = 0) -> Steps[None]:
     """End the blocking of a wait that is over. Waits that are over together return in the order in which they ended."""
     execution.replay.unblock(open_call)
-    return execution.replay.take_turn(open_call, (math.inf, ready_at or 0, position))
+    cancellation = execution.job.cancellation
+    # The end of a wait is not always recorded, so an earlier execution may have gone on from here.
+    if cancellation and (position > cancellation.after or not execution.replay.unreached):
+        yield from offer_cancellation(execution, open_call)
+    yield from execution.replay.take_turn(open_call, (math.inf, ready_at or 0, position))
 
 
 def sleep(execution: Execution, open_call: OpenCall, name: Any, duration: Any) -> Steps[None]:
@@ -206,6 +211,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
     key = encode_key(("result", name.handler, name.op_id))
     call = execution.new_call(open_call, "wait", key, f"{name.handler}/{name.op_id}")
     yield from execution.reach(open_call, call)
+    yield from check_cancelled(execution, open_call, call)
     known = execution.history.record_of(call)
     target = execution.history.results.get(call_id(call))
     if known is not None and known.answer is not None and target is not None:

@@ -8,7 +8,7 @@ from journal import _store as store
 from journal._core.jobs.changes import endings
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
-from journal._core.jobs.model.states import Changed, appended
+from journal._core.jobs.model.states import Changed, appended, claim_position
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import JobRecord
@@ -28,7 +28,7 @@ def rescue(
     for row in (yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))):
         job: JobRecord = row.record
         if job.owner in executing:
-            if endings.claim_position(row) in executing[job.owner]:
+            if claim_position(row) in executing[job.owner]:
                 continue
             ending = endings.release(job)
         elif job.handler in handlers or job.status == "cancelled":

@@ -1,0 +1,541 @@
+"""Jobs that fail, and jobs that clean up after a cancellation."""
+
+import asyncio
+import contextlib
+import contextvars
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from journal import (
+    Accepted,
+    App,
+    Cancelled,
+    EffectFailedError,
+    JobCancelledError,
+    JobFailedError,
+    JournalBusyError,
+    NotPerformed,
+    Retry,
+)
+from journal.admin import Admin
+from journal.testing import ManualClock, fast_forward
+from tests.support.apps import Crash, status
+
+BY: dict[str, Any] = {"actor": "ann", "reason": "asked"}
+
+
+class Shop:
+    """An app with the effect `do`. `before` has functions to call once when an action is about to be done."""
+
+    def __init__(self, path: Any) -> None:
+        self.done: list[str] = []
+        self.before: dict[str, Callable[[], object]] = {}
+        self.clock = ManualClock()
+        self.path = path
+        self.app = App(path, clock=self.clock)
+        self.deploy()
+
+    def deploy(self, **options: Any) -> App:
+        self.app.close()
+        self.app = App(self.path, clock=self.clock, **options)
+
+        @self.app.effect(permanent=KeyError)
+        def do(action: str) -> None:
+            self.before.pop(action, lambda: None)()
+            self.done.append(action)
+
+        @self.app.effect(permanent=KeyError)
+        async def do_async(action: str) -> None:
+            self.before.pop(action, lambda: None)()
+            self.done.append(action)
+
+        self.do, self.do_async = do, do_async
+        return self.app
+
+    def declare_pay(self, **options: Any) -> Any:
+        @self.app.handler(on_cancel="raise", **options)
+        def pay(_: int) -> None:
+            self.do("reserve")
+            try:
+                self.app.wait_for("approval")
+                self.do("transfer")
+            except Cancelled:
+                self.do("release")
+                self.app.sleep("cool off", 60)
+                self.do("notify")
+                raise
+
+        return pay
+
+    def run(self) -> None:
+        fast_forward(self.app, self.clock)
+
+
+@pytest.fixture
+def shop(path: Any) -> Iterator[Shop]:
+    shop = Shop(path)
+    yield shop
+    shop.app.close()
+
+
+def raising(error: BaseException) -> Callable[[], None]:
+    def run() -> None:
+        raise error
+
+    return run
+
+
+CLEANED_UP = ["reserve", "release", "notify"]
+
+
+# Failing
+
+
+def test_permanent_exception_fails_the_job_and_its_parent_sees_that_in_every_replay(shop: Shop) -> None:
+    app, errors = shop.app, []
+    app.on_error(lambda error, job: errors.append(type(error)))
+
+    @app.handler(permanent=ValueError)
+    def validate(_: int) -> None:
+        raise ValueError("invalid IBAN")
+
+    @app.handler
+    def batch(_: int) -> str | None:
+        try:
+            validate.submit(0, id="v").result()
+        except JobFailedError as error:
+            app.sleep("later", 60)
+            return error.error
+        return None
+
+    parent, child = batch.submit(0, id="b"), validate.job("v")
+    shop.run()
+
+    assert (parent.result(), status(child), errors) == ("ValueError: invalid IBAN", ("failed", None), [ValueError])
+    with pytest.raises(JobFailedError, match="job 'v' of handler 'validate' failed: ValueError: invalid IBAN"):
+        child.result()
+    assert (child.retry(), child.cancel(), child.deliver("go")) == (False, False, False)
+    admin = Admin(app.journal)
+    assert [job.id for job in admin.jobs(status="failed").jobs] == ["v"]
+    assert sum(each.failed for each in admin.activity()) == 1
+    assert "invalid IBAN" in admin.job("validate", "v").tracebacks[0].text
+    assert not admin.status().needs_operator
+
+
+def test_failed_job_releases_its_group_and_its_waiters_and_expires(shop: Shop) -> None:
+    app = shop.deploy(retention=3600)
+
+    @app.handler(permanent=EffectFailedError, ordered_by=lambda _: "one group")
+    async def ship(item: str) -> None:
+        await shop.do_async(item)
+
+    @app.handler
+    def order(_: int) -> int:
+        return len(app.wait_all("all", ship.submit_all([("a", "sold out"), ("b", "book")])))
+
+    shop.before["sold out"] = raising(KeyError())
+    job = order.submit(0, id="o")
+    app.recover()
+    assert (job.result(), status(ship.job("a")), shop.done) == (2, ("failed", None), ["book"])
+
+    shop.clock.advance(7200)
+    app.recover()
+    assert list(app.jobs()) == []
+
+
+@pytest.mark.parametrize("is_grouped", [False, True])
+@pytest.mark.parametrize(
+    "cause,end",
+    [
+        ("own", ("failed", None)),
+        ("misuse", ("parked", "error")),
+        ("uncertain", ("parked", "uncertain")),
+        ("storage", ("waiting", "storage-error")),
+    ],
+)
+def test_permanent_covers_only_the_handlers_own_errors(shop: Shop, cause: str, end: Any, is_grouped: bool) -> None:
+    app = shop.app
+
+    @app.effect(on_uncertain="raise")
+    def transfer() -> None:
+        raise TimeoutError
+
+    causes = {
+        "own": raising(ValueError()),
+        "misuse": lambda: app.sleep("nap", -1),
+        "uncertain": transfer,
+        "storage": raising(JournalBusyError("shop", 1)),
+    }
+
+    @app.handler(permanent=Exception)
+    def pay(_: int) -> None:
+        try:
+            causes[cause]()
+        except Exception as error:
+            if is_grouped:
+                raise ExceptionGroup("both", [KeyError(), ExceptionGroup("inner", [error])]) from None
+            raise
+
+    job = pay.submit(0, id="1")
+    app.recover()
+
+    assert status(job) == end
+
+
+@pytest.mark.parametrize("on_diverged", ["park", "continue"])
+def test_bad_release_cannot_fail_a_job_that_has_acted(shop: Shop, on_diverged: Any) -> None:
+    def release(*, is_bad: bool) -> Any:
+        app = shop.deploy()
+
+        @app.handler(permanent=ValueError, on_diverged=on_diverged)
+        def pay(_: int) -> None:
+            if is_bad:
+                raise ValueError("bad release")
+            shop.do("reserve")
+            app.wait_for("approval")
+
+        return pay
+
+    release(is_bad=False).submit(0, id="1")
+    shop.run()
+    job = release(is_bad=True).job("1")
+    assert [finding.kind for finding in shop.app.check()] == ["diverged"]
+    job.deliver("approval")
+    shop.run()
+    assert (status(job), "ValueError: bad release" in job.info().error) == (("parked", "diverged"), True)
+
+    job = release(is_bad=False).job("1")
+    shop.run()
+    assert (status(job), shop.done) == (("completed", None), ["reserve"])
+
+
+def test_check_reports_a_job_that_would_fail(shop: Shop) -> None:
+    @shop.app.handler(permanent=ValueError)
+    def pay(_: int) -> None:
+        raise ValueError("invalid IBAN")
+
+    job = pay.submit(0, id="1")
+
+    assert ([finding.kind for finding in shop.app.check()], job.info().status) == (["raised"], "pending")
+
+
+def test_scheduled_job_can_fail_and_does_not_hold_back_the_next(shop: Shop) -> None:
+    @shop.app.schedule(60, overlap=False, permanent=ValueError)
+    def report(_: Any) -> None:
+        raise ValueError
+
+    fast_forward(shop.app, shop.clock, until=120)
+
+    assert [job.status for job in shop.app.jobs()] == ["failed", "failed"]
+
+
+# Cleaning up
+
+
+def test_waiting_job_cleans_up_with_calls_and_waits(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    shop.run()
+
+    assert (job.cancel("seller left"), job.cancel("again"), job.info().is_cancelling) == (True, False, True)
+    job.deliver("approval")
+    shop.app.recover()
+    assert (status(job), list(shop.app.check())) == (("waiting", "sleep"), [])
+    shop.run()
+
+    assert (status(job), shop.done, job.info().is_cancelling) == (("cancelled", "seller left"), CLEANED_UP, False)
+    with pytest.raises(JobCancelledError):
+        job.result()
+
+
+def test_job_that_never_started_is_cancelled_at_once(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    job.cancel()
+
+    assert status(job) == ("cancelled", "")
+
+
+def test_running_effect_finishes_before_the_cleanup(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    shop.before["reserve"] = lambda: Admin(shop.app.journal).cancel("pay", "1", **BY)
+    shop.run()
+
+    assert (status(job), shop.done) == (("cancelled", "asked"), CLEANED_UP)
+
+
+def test_job_that_is_cancelled_in_its_last_call_completes(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    job.deliver("approval")
+    shop.before["transfer"] = job.cancel
+    shop.run()
+
+    assert (status(job), shop.done) == (("completed", None), ["reserve", "transfer"])
+
+
+def test_effect_that_waits_for_a_retry_is_not_tried_again(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    job.deliver("approval")
+    shop.before["transfer"] = raising(NotPerformed())
+    shop.app.recover()
+    assert status(job) == ("waiting", "retry")
+
+    job.cancel()
+    shop.run()
+    assert (status(job), shop.done) == (("cancelled", ""), CLEANED_UP)
+
+
+@pytest.mark.parametrize(
+    "outcome,end,done", [(NotPerformed(), "cancelled", CLEANED_UP), (Accepted(None), "completed", ["reserve"])]
+)
+def test_uncertain_effect_parks_the_job_before_any_cleanup(shop: Shop, outcome: Any, end: str, done: Any) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    job.deliver("approval")
+    shop.before["transfer"] = raising(TimeoutError())
+    shop.run()
+    job.cancel()
+    shop.run()
+    assert (status(job), shop.done) == (("parked", "uncertain"), ["reserve"])
+
+    record = shop.app.journal.record(job.info().key)
+    Admin(shop.app.journal).resolve(record.key, outcome, expected_position=record.position, **BY)
+    shop.run()
+    assert (job.info().status, shop.done) == (end, done)
+
+
+@pytest.mark.parametrize("how", ["before", "during", "bulk", "retire"])
+def test_force_stops_the_job_at_once(shop: Shop, how: str) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    shop.run()
+    if how != "before":
+        job.cancel()
+        shop.app.recover()
+    admin, done = Admin(shop.app.journal), shop.done.copy()
+
+    if how == "bulk":
+        admin.apply(admin.preview("cancel"), force=True, **BY)
+    elif how == "retire":
+        assert admin.retire("pay", **BY) == 1
+    else:
+        job.cancel(force=True)
+    shop.run()
+
+    assert (shop.done, [job.id for job in shop.app.jobs() if job.status != "cancelled"]) == (done, [])
+
+
+def test_bulk_cancellation_cleans_up_before_the_next_job_of_the_group_starts(shop: Shop) -> None:
+    pay = shop.declare_pay(ordered_by=lambda _: "one group")
+    pay.submit_all([("a1", 0), ("a2", 0), ("b", 0)])
+    shop.run()
+    admin = Admin(shop.app.journal)
+
+    assert admin.apply(admin.preview("cancel", prefix="a"), **BY).changed == 2
+    shop.run()
+
+    assert shop.done == [*CLEANED_UP, "reserve"]
+
+
+@pytest.mark.parametrize("error", [ValueError(), Crash()])
+def test_cleanup_continues_after_an_exception_or_a_crash(shop: Shop, error: BaseException) -> None:
+    app, faults = shop.app, [error]
+
+    @app.handler(on_cancel="raise")
+    def pay(_: int) -> None:
+        try:
+            app.sleep("trial", 60)
+        except Cancelled as cancelled:
+            shop.do(f"release: {cancelled}")
+            if faults:
+                raise faults.pop() from None
+            shop.do("notify")
+            raise
+        shop.do("charge")
+
+    job = pay.submit(0, id="1")
+    app.recover()
+    job.cancel("left")
+    with contextlib.suppress(Crash):
+        app.recover()
+    shop.clock.advance(3600)  # The sleep is over by the time of the replay.
+    shop.run()
+
+    assert (status(job), shop.done) == (("cancelled", "left"), ["release: left", "notify"])
+
+
+@pytest.mark.parametrize("options,end", [({}, "parked"), ({"permanent": ValueError}, "failed")])
+def test_cleanup_that_keeps_raising_does_not_count_as_done(shop: Shop, options: Any, end: str) -> None:
+    @shop.app.handler(on_cancel="raise", retry=Retry(attempts=2), **options)
+    def pay(_: int) -> None:
+        try:
+            shop.app.wait_for("approval")
+        finally:
+            raise ValueError
+
+    job = pay.submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+
+    assert job.info().status == end
+
+
+def test_handler_that_swallows_cancelled_goes_on_and_ends_as_cancelled(shop: Shop) -> None:
+    @shop.app.handler(on_cancel="raise")
+    def remind(_: int) -> str:
+        for day in range(3):
+            with contextlib.suppress(Cancelled):
+                shop.app.sleep("day", 60)
+                shop.do(f"day {day}")
+        return "done"
+
+    job = remind.submit(0, id="1")
+    fast_forward(shop.app, shop.clock, until=90)
+    job.cancel()
+    shop.run()
+
+    assert (status(job), shop.done) == (("cancelled", ""), ["day 0", "day 2"])
+
+
+@pytest.mark.parametrize("wait", ["result", "wait_all", "wait_any"])
+def test_children_clean_up_and_jobs_of_the_cleanup_are_spared(shop: Shop, wait: str) -> None:
+    app, pay = shop.app, shop.declare_pay()
+
+    @app.handler
+    def refund(_: int) -> None:
+        app.wait_for("go")
+        shop.do("refund")
+
+    @app.handler(on_cancel="raise")
+    def order(_: int) -> None:
+        child = pay.submit(0, id="1")
+        try:
+            child.result() if wait == "result" else getattr(app, wait)("payment", [child])
+        except Cancelled:
+            with contextlib.suppress(JobCancelledError):
+                child.result()
+            refund.submit(0, id="1").result()
+            raise
+
+    job = order.submit(0, id="1")
+    shop.run()
+    job.cancel("fraud", children=True)
+    shop.run()
+    assert not job.cancel("again", children=True)
+    refund.job("1").deliver("go")
+    shop.run()
+
+    assert (status(job), status(pay.job("1"))) == (("cancelled", "fraud"), ("cancelled", "fraud"))
+    assert shop.done == [*CLEANED_UP, "refund"]
+
+
+def test_force_with_children_stops_their_cleanups(shop: Shop) -> None:
+    pay = shop.declare_pay()
+
+    @shop.app.handler(on_cancel="raise")
+    def order(_: int) -> None:
+        pay.submit(0, id="1").result()
+
+    job = order.submit(0, id="1")
+    shop.run()
+    job.cancel(children=True, force=True)
+
+    assert [job.status for job in shop.app.jobs()] == ["cancelled", "cancelled"]
+
+
+@pytest.mark.slow
+def test_task_group_undoes_what_its_tasks_have_done_also_in_a_replay(shop: Shop) -> None:
+    app = shop.app
+
+    @app.handler(on_cancel="raise")
+    async def trip(_: int) -> None:
+        booked = []
+
+        async def book(*parts: str) -> None:
+            for part in parts:
+                await shop.do_async(part)
+                booked.append(part)
+            await app.wait_for_async(f"{parts} confirmed")
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(book())
+                group.create_task(book("hotel", "car", "guide"))
+        except* Cancelled:
+            for part in booked:
+                await shop.do_async(f"undo {part}")
+                await app.sleep_async("pause", 60)
+            raise
+
+    job = trip.submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+
+    assert (status(job), shop.done[3:]) == (("cancelled", ""), ["undo hotel", "undo car", "undo guide"])
+
+
+@pytest.mark.slow
+def test_handlers_own_wait_gets_cancelled_rather_than_a_background_task(shop: Shop) -> None:
+    app = shop.app
+
+    @app.handler(on_cancel="raise")
+    async def pay(_: int) -> None:
+        reminder = asyncio.create_task(app.sleep_async("remind", 3600))
+        try:
+            await app.wait_for_async("approval")
+        finally:
+            reminder.cancel()
+            await shop.do_async("release")
+
+    job = pay.submit(0, id="1")
+    app.recover()
+    job.cancel()
+    app.recover()
+
+    assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+@pytest.mark.slow
+def test_one_thread_gets_cancelled_and_not_before_the_effect_of_another_is_certain(shop: Shop) -> None:
+    app, is_waiting = shop.app, threading.Event()
+
+    def approve() -> None:
+        try:
+            is_waiting.set()
+            app.wait_for("approval")
+        finally:
+            shop.do("release")
+
+    @app.handler(on_cancel="raise")
+    def pay(_: int) -> None:
+        with ThreadPoolExecutor() as pool:
+            approval = pool.submit(contextvars.copy_context().run, approve)
+            is_waiting.wait()
+            pool.submit(contextvars.copy_context().run, shop.do, "transfer").result()
+            approval.result()
+
+    shop.before["transfer"] = raising(TimeoutError())
+    job = pay.submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+    assert (status(job), shop.done) == (("parked", "uncertain"), [])
+
+    record = app.journal.record(job.info().key)
+    Admin(app.journal).resolve(record.key, Accepted(None), expected_position=record.position, **BY)
+    shop.run()
+    assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+def test_erasure_removes_the_reason_of_a_cancellation(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    shop.run()
+    job.cancel("Ada has left")
+    shop.run()
+
+    Admin(shop.app.journal).erase("pay", "1", **BY)
+
+    assert "Ada" not in repr(list(shop.app.journal.log()))
+    assert list(shop.app.journal.verify()) == []
