@@ -212,3 +212,42 @@ def test_new_field_with_a_default_does_not_park_a_job_whose_target_is_gone(site:
     pay.job("p").deliver("end")
     site.recover()
     assert (status(pay.job("p")), site.done) == (COMPLETED, [{"cents": 5}])
+
+
+@pytest.mark.parametrize("second", ["deliver", "cancel", "effect", "nothing"])
+def test_replay_that_skips_a_delivery_is_parked_before_it_acts(site: Site, app: App, second: str) -> None:
+    account, refund = inbox(site), site.effect("refund")
+    shipping, refunding = account.submit(1, id="ship"), account.submit(1, id="refund")
+    in_stock = Stub(True, False)
+
+    @app.handler
+    def decide(_: int) -> None:
+        if in_stock():
+            shipping.deliver("pay", "ship")
+        elif second == "deliver":
+            refunding.deliver("pay", "refund")
+        elif second == "cancel":
+            refunding.cancel()
+        elif second == "effect":
+            refund()
+        app.sleep("nap", 60)
+
+    job = decide.submit(1, id="d")
+    site.run()
+    assert (status(job), status(refunding), site.done) == (DIVERGED, ("waiting", "event"), ["ship"])
+
+
+@pytest.mark.parametrize("action", ["cancel", "retry"])
+def test_replay_has_to_reach_only_an_action_that_changed_its_job(site: Site, app: App, action: str) -> None:
+    other = inbox(site).submit(1, id="a")
+    acts = Stub(True, False)
+
+    @app.handler
+    def work(_: int) -> None:
+        if acts():
+            getattr(other, action)()  # The job is not parked, so `retry` does nothing.
+        app.sleep("nap", 60)
+
+    job = work.submit(1, id="w")
+    site.run()
+    assert status(job) == {"cancel": DIVERGED, "retry": COMPLETED}[action]

@@ -9,12 +9,12 @@ from journal._codec.keys import encode_key
 from journal._core.jobs.changes import messages
 from journal._core.jobs.changes.actions import Decide
 from journal._core.jobs.model.reading import JobName
-from journal._core.jobs.running.branches import Missing, OpenCall, call_id, first_position
+from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_cancelled, diverge, reject_changed_value
+from journal._core.jobs.running.path import check_cancelled, check_path, describe_call, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
-from journal._format.records import CallKind, CallRecord, MessageRecord
+from journal._format.records import CallKind, MessageRecord
 from journal._store import Reader, Write, digest
 from journal._support.marks import mark_misuse
 from journal.errors import JobNotFoundError
@@ -98,40 +98,23 @@ class RecordedAction:
             yield from execution.recorder.record(self._call)
 
     def _reach(self) -> Steps[None]:
-        """Park the job if a new delivery takes the place of a recorded one, as it does if its ID is random."""
+        """Keep to the job's path, on which an action counts as an effect."""
         execution, open_call, call = self._execution, self._open_call, self._call
         yield from self._check_value()
         yield from execution.reach(open_call, call)
         yield from check_cancelled(execution, open_call, call)
-        if execution.history.record_of(call) is None and self._find_replaced():
-            yield from execution.replay.catch_up(open_call)
-            if replaced := self._find_replaced():
-                missing = Missing(replaced, is_certain=open_call.is_main and replaced.is_main)
-                raise diverge(execution, f"deliver a value with another ID to {call.name!r}", missing, call)
+        if execution.history.record_of(call) is None:
+            yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
+        open_call.is_protected = True
         yield from execution.take_turn(open_call, call)
 
     def _check_value(self) -> Steps[None]:
         """Park the job if it has delivered another value under this ID. A new field with a default is no change."""
         execution, call = self._execution, self._call
-        known = execution.history.record_of(call)
+        known = execution.replay.required.get(call_id(call))
         if self._event is None or known is None or known.value_hash == call.value_hash:
-            return
-        if known.answer == (0,) or not self._is_checked(known):
             return
         has_value = yield from messages.has_value(execution.ctx, self._target, self._event, self._value_type)
         is_gone = has_value is None and known.answer is not None  # Its job has finished, and accepts no other value.
         if not has_value and not is_gone:
             raise reject_changed_value(execution, call)
-
-    def _is_checked(self, recorded: CallRecord) -> bool:
-        """Return whether a replay has to make a recorded delivery in the same way."""
-        execution = self._execution
-        is_accepted = first_position(execution.history.calls[call_id(recorded)]) <= execution.job.path_accepted_at
-        return execution.handler.on_diverged == "park" and not recorded.seen_outcome and not is_accepted
-
-    def _find_replaced(self) -> CallRecord | None:
-        """Return a recorded delivery to the same job and name that the execution has not reached."""
-        for other in self._execution.replay.unreached.copy().values():
-            if other.kind == "deliver" and other.name == self._call.name and self._is_checked(other):
-                return other
-        return None

@@ -123,9 +123,9 @@ class History:
                 replay.require(call)
 
     def may_have_happened(self, call: CallRecord) -> bool:
-        """Return whether a call is an effect or a submission that may have acted on behalf of the job."""
-        if call.kind == "submit":
-            return True
+        """Return whether a call is an effect, a submission or an action that may have acted on behalf of the job."""
+        if call.kind in ("submit", "deliver", "cancel", "retry"):
+            return call.answer != (0,) and not call.seen_outcome
         if call.kind != "effect" or call.is_skipped:
             return False
         return may_have_acted(self.results.get(call_id(call)))

@@ -38,7 +38,7 @@ def check_call(
             _check_key_is_stable(execution, call)
         if identity is not None:
             yield from _check_arguments(execution, open_call, spec, call, identity)
-        yield from check_path(execution, open_call, f"start {_describe_call(call)}", call)
+        yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
 
 
 def _check_excluded(execution: Execution, identity: Identity) -> None:
@@ -74,7 +74,7 @@ def _check_arguments(
     missing = yield from execution.replay.find_missing(open_call, expected, _patience(execution))
     if identity is None:
         if missing:
-            raise diverge(execution, f"start {_describe_call(call)}", missing, call)
+            raise diverge(execution, f"start {describe_call(call)}", missing, call)
     elif missing:
         raise _reject_arguments(execution, missing, call, identity)
     else:
@@ -195,7 +195,7 @@ def diverge(execution: Execution, action: str, missing: Missing, call: CallRecor
         )
     else:
         problem = (
-            f"has not reached {_describe_call(missing.call)}, which may have happened; "
+            f"has not reached {describe_call(missing.call)}, which may have happened; "
             "make the decision in a step, guard a change of the code with app.patched()"
         )
     error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
@@ -220,7 +220,7 @@ def _stop(
 def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
     """Park the job because a submission or delivery has the ID of a recorded one, but not its value."""
     error = RuntimeError(
-        f"the replay has reached {_describe_call(call)}, but with another value; derive each ID from its item, "
+        f"the replay has reached {describe_call(call)}, but with another value; derive each ID from its item, "
         "and get lists, times and random values in a step; to keep the first value, retry with accept_changes=True"
     )
     return execution.park("diverged", error)
@@ -229,7 +229,7 @@ def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
 def reject_sent_argument(execution: Execution, call: CallRecord, name: str) -> Suspended:
     """Park the job because an effect cannot be looked up or retried with the arguments that were sent."""
     error = TypeError(
-        f"{_describe_call(call)} may have happened, but the argument {name!r} that was sent no longer fits its "
+        f"{describe_call(call)} may have happened, but the argument {name!r} that was sent no longer fits its "
         "annotation; make the annotation accept the old value too"
     )
     return execution.park("code-changed", error)
@@ -278,8 +278,8 @@ def _wait_for_branches(execution: Execution, open_call: OpenCall) -> Steps[bool]
     return True
 
 
-def _describe_call(call: CallRecord) -> str:
-    """Return the name of an effect, a step, a submission or a delivery for an error message."""
+def describe_call(call: CallRecord) -> str:
+    """Return the name of an effect, a step, a submission or an action for an error message."""
     key = decode_key(call.key)
     if call.kind == "cleanup":
         return f"the cancellation at {call.name!r}"
@@ -287,6 +287,8 @@ def _describe_call(call: CallRecord) -> str:
         return f"the submission of {key[1]!r} to {call.name!r}"
     if call.kind == "deliver":
         return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
+    if call.kind in ("cancel", "retry"):
+        return f"the {call.kind}() of job {call.name!r}"
     return f"{call.kind} {key!r}"
 
 

@@ -194,6 +194,7 @@ class Submitter(msgspec.Struct, frozen=True):
             new = [op_id for op_id in unknown if op_id not in existing]
             if new:
                 yield from check_path(execution, open_call, f"submit {new[0]!r} to {stream!r}", calls[new[0]])
+        open_call.is_protected = True
         if calls:
             last_call = list(calls.values())[-1]
             yield from execution.take_turn(open_call, last_call)
