@@ -19,7 +19,8 @@ import psutil
 import uvicorn
 from stripe import Charge  # noqa: F401 - preloaded for the workers
 
-from journal import App, JobInfo
+from journal import App, JobInfo, Journal
+from journal.admin import Admin
 
 EVENTS = ("charge-received", "mail-started", "mail-stored")
 TIMEOUT_SECONDS = 120
@@ -207,3 +208,9 @@ def _serve(module: str, environment: dict[str, str], listener: socket.socket, cl
 
     with service.app.override(environment["JOURNAL_URL"], clock=clock):
         Server(uvicorn.Config(service.api, log_level="warning", ws="none")).run([listener])
+
+
+def uncertain_arguments(j: Journal) -> list[dict[str, Any]]:
+    """Return the stored arguments of each uncertain effect."""
+    details = [Admin(j).effect(record.key) for record in j.effects(phase="uncertain")]
+    return [detail.arguments for detail in details if detail and detail.arguments]

@@ -20,7 +20,7 @@ from journal import Uncertain
 from journal.admin import Admin
 from tests.conftest import ROOT
 from tests.support.billing import BERLIN, Billing
-from tests.support.examples import EVENTS, Kill
+from tests.support.examples import EVENTS, Kill, uncertain_arguments
 from tests.support.postgres import Cluster, free_port
 
 EXAMPLE = ROOT / "docs" / "examples" / "billing"
@@ -91,8 +91,8 @@ def test_audit_finds_one_planted_case_of_each_kind(billing: Billing) -> None:
     billing.start_night()
     billing.wait_until_idle()
     billing.providers.charge_fault = None
-    key = ("collect", 1, "unanswered", "charge", 1)
-    Admin(billing.app.journal).resolve(key, Uncertain(), actor="ann", reason="no answer")
+    (unanswered,) = billing.app.journal.effects(phase="intent")
+    Admin(billing.app.journal).resolve(unanswered.key, Uncertain(), actor="ann", reason="no answer")
     billing.wait_until_idle()
     billing.providers.lookup_fault = None
 
@@ -149,7 +149,7 @@ def test_invoices_survive_kills(new_cluster: Callable[..., Cluster]) -> None:
         charges, mails, j = billing.providers.charges(), billing.providers.mails, billing.app.journal
         mails = [subject for subject in mails if not subject.endswith(" 0 of 0 invoices were paid at once")]
         missing = expected - set(mails)
-        uncertain = {record.key[-1] for record in j.effects(phase="uncertain")}
+        uncertain = {mail["subject"] for mail in uncertain_arguments(j)}
         found = sum(record.via == "reconcile" for record in j.effects(phase="accepted"))
         print(
             f"{billing.kills} kills, {len(charges)} charges ({found} found by lookup), "

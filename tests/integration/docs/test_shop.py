@@ -12,7 +12,7 @@ import httpx
 
 from journal import Retry
 from tests.conftest import ROOT
-from tests.support.examples import EVENTS
+from tests.support.examples import EVENTS, uncertain_arguments
 from tests.support.shop import Shop
 
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
@@ -39,7 +39,7 @@ def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
         subjects = {"good": ["receipt", "reminder"], "declined": ["declined"], "poison": []}
         expected = {(order, subject) for order, customer in orders.items() for subject in subjects[customer]}
         missing = expected - set(mails)
-        uncertain = {record.key[1:] for record in j.effects(phase="uncertain")}
+        uncertain = {(mail["order"]["id"], mail["kind"]) for mail in uncertain_arguments(j)}
         found = sum(record.via == "reconcile" for record in j.effects(phase="accepted"))
         (parked,) = shop.app.jobs(status="parked")
         assert parked.key is not None
