@@ -223,6 +223,14 @@ def job_scope(opener: SessionOpener) -> JobScope | None:
     return None
 
 
+def handler_tasks() -> HandlerTasks | None:
+    """Return the tasks of the current handler, or `None` outside a handler and inside its calls."""
+    scope = _current.get()
+    if isinstance(scope, JobScope):
+        return scope.all_tasks
+    return None
+
+
 def acting_scope(opener: SessionOpener) -> JobScope | None:
     """Act like `job_scope`, but return `None` for the end of an `around_job` hook."""
     scope = job_scope(opener)

@@ -42,6 +42,7 @@ SAME_ON_BOTH_STORES = (
     "effects/test_async_reconcile.py",
     "effects/test_reconcile.py",
     "effects/test_requests.py",
+    "jobs/test_asyncio_timers.py",
     "jobs/test_branches.py",
     "jobs/test_replay.py",
     "log/test_async_state.py",

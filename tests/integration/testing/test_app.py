@@ -1,5 +1,6 @@
 """The test kit with an `App` that is declared at module level."""
 
+import asyncio
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
@@ -76,3 +77,18 @@ def test_wrong_idempotent_declaration_is_reported_as_duplicated(only_crash: Call
     (violation,) = crash_points(partial(scenario, is_correct=False), mailer).duplicated
 
     assert violation.key[:4] == ("welcome", 1, "ann", "mail_wrongly_declared_idempotent")
+
+
+def test_isolated_app_parks_a_job_whose_timeout_outlives_a_wait(isolate_app: Callable[..., ManualClock]) -> None:
+    shop = App("/nonexistent/shop.journal")
+
+    @shop.handler
+    async def fulfil(order: int) -> None:
+        async with asyncio.timeout(3600):
+            await shop.wait_for_async("approval")
+
+    clock = isolate_app(shop)
+    job = fulfil.submit(1, id="a")
+    fast_forward(shop, clock)
+
+    assert "had an asyncio timeout running" in str(job.info().error)

@@ -11,7 +11,7 @@ from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import diverge, offer_cancellation
-from journal._core.requests import Block, Read, Steps, Suspended
+from journal._core.requests import Block, LetTasksRun, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
 
@@ -23,6 +23,8 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
     replay.block(open_call, wait)
     open_call.may_continue = False
     head = -1
+    if open_call.is_async:
+        yield LetTasksRun()  # New tasks start their timers and threads, and cancelled ones stop them.
     while not open_call.may_continue:
         execution.check()
         if _should_suspend(execution, open_call):
@@ -54,8 +56,10 @@ def block_delayed(
 
 def _should_suspend(execution: Execution, open_call: OpenCall) -> bool:
     replay = execution.replay
-    if not open_call.can_block or (execution.is_dry and not replay.unreached):
+    if not open_call.can_block:
         return True
+    if execution.is_dry and not replay.unreached:
+        return replay.is_poller(open_call) and replay.is_at_rest()
     if execution.has_returned and not execution.has_unfinished_work():  # The remaining waits are dropped.
         return False
     return replay.is_poller(open_call) and replay.is_idle(open_call)

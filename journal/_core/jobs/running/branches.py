@@ -111,6 +111,7 @@ class Replay:
         progress_at: When a call was last reached, blocked or ended, in monotonic seconds.
         may_call: Returns whether a branch may make another call although none of the calls in progress returns.
         is_sleeping: Returns whether a branch is in an `asyncio.sleep` of at most `TIMER_SECONDS`.
+        awaits_thread: Given the number of threads that are in a call, returns whether a task awaits another thread.
     """
 
     def __init__(self, app: AppContext, check: Callable[[], None]) -> None:
@@ -126,6 +127,8 @@ class Replay:
         self.blocked: dict[OpenCall, Wait] = {}
         self.may_call: Callable[[], bool] = lambda: True
         self.is_sleeping: Callable[[], bool] = lambda: False
+        self.awaits_thread: Callable[[int], bool] = lambda _: False
+        self._was_working = False
         self._timers_end_at: float | None = None
         self._now = app.ctx.monotonic
         self._lock = app.new_lock()
@@ -339,9 +342,24 @@ class Replay:
         self._timers_end_at = self._timers_end_at or now + TIMER_SECONDS
         return now < self._timers_end_at + QUIET_SECONDS
 
+    def _is_working(self) -> bool:
+        """Return whether a branch is in a short sleep or awaits a thread, and may then make a call."""
+        threads_in_calls = sum(not open_call.is_async for open_call in self.open_calls.copy())
+        return self.waits_for_timer() or self.awaits_thread(threads_in_calls)
+
+    def is_only_waiting(self) -> bool:
+        """Return whether the branches do nothing but wait for a time, a message or another job."""
+        reasons = {wait.reason for wait in self.blocked.copy().values()}
+        return bool(reasons) and reasons <= {"sleep", "event", "job"} and not self.is_busy() and not self._is_working()
+
+    def is_at_rest(self) -> bool:
+        """Return whether no branch works, now or at the last poll. The end of its work takes a moment to spread."""
+        was_working, self._was_working = self._was_working, self._is_working()
+        return not was_working and not self._was_working
+
     def is_idle(self, open_call: OpenCall) -> bool:
         """Return whether the job should be suspended now, given that `open_call` is blocked."""
-        if self.is_busy() or self.waits_for_timer():
+        if self.is_busy() or not self.is_at_rest():
             return False
         with self._lock:
             ages = [call.age / 1e9 for call in self.unreached.values() if not call.is_main]

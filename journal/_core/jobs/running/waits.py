@@ -60,6 +60,9 @@ def _begin(
     if known is None:
         _begin_new(execution, open_call, call)
         call = _count_renames(execution, call)
+    elif timeout is not None and known.due_at is None and known.answer is None and not execution.is_dry:
+        # The code has gained the timeout since the wait started.
+        yield from execution.recorder.record(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
     return execution.history.record_of(call) or call
 
 

@@ -1,0 +1,117 @@
+"""Makes an event loop report the tasks, timers and threads that handlers start. Other code sees no change."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import math
+import threading
+from collections.abc import Callable
+from contextvars import copy_context
+from typing import Any, Final
+
+from journal.app.context import handler_tasks
+from journal.app.tasks import Task, Timer
+
+_SLEEP_MODULE: Final = "asyncio.futures"
+"""The module of the callback that ends an `asyncio.sleep`. Every other timer counts as a timeout."""
+_TIMER_MODULES: Final = (
+    *(_SLEEP_MODULE, "asyncio.tasks", "asyncio.timeouts", "asyncio.locks", "asyncio.queues", "_asyncio"),
+    *("anyio.", "async_timeout"),
+)
+"""The libraries whose callbacks wake or cancel a task. Those of a connection pool or of TLS do neither."""
+_INTERPRETER_POOL: Final[Any] = getattr(concurrent.futures, "InterpreterPoolExecutor", ())
+"""A subclass of `ThreadPoolExecutor` in Python 3.14, to which a context cannot be passed."""
+
+
+def install(loop: asyncio.AbstractEventLoop) -> bool:
+    """Add the hooks to a loop that lacks them, and return whether it reports new tasks.
+
+    asyncio reports those only to the task factory. If the application has set its own, that stays in place.
+    """
+    if "_journal_hooks" not in vars(loop):
+        hooks = _Hooks(loop)
+        vars(loop).update(
+            _journal_hooks=hooks,
+            call_at=hooks.call_at,
+            call_later=hooks.call_later,
+            run_in_executor=hooks.run_in_executor,
+        )
+    if loop.get_task_factory() is None:
+        loop.set_task_factory(_create_task)
+    return loop.get_task_factory() is _create_task
+
+
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    if tasks := handler_tasks():
+        tasks.add(task)
+    return task
+
+
+class _Hooks:
+    """Wraps three methods of a loop, and keeps the names of their parameters.
+
+    asyncio's `call_later` calls `call_at`, and uvloop does the reverse. A timer is noted only once, because the inner
+    call gets a callback from this module.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._call_at = loop.call_at
+        self._call_later = loop.call_later
+        self._run_in_executor = loop.run_in_executor
+
+    def call_at(self, when: float, callback: Any, *args: Any, **options: Any) -> Any:
+        return self._start_timer(self._call_at, when, callback, args, options)
+
+    def call_later(self, delay: float, callback: Any, *args: Any, **options: Any) -> Any:
+        return self._start_timer(self._call_later, delay, callback, args, options)
+
+    def _start_timer(self, start: Callable[..., Any], time: float, callback: Any, args: Any, options: Any) -> Any:
+        tasks = handler_tasks()
+        if tasks is None or tasks.on_timeout is None or time == math.inf:
+            return start(time, callback, *args, **options)
+        task, module = asyncio.current_task(self._loop), _module_of(callback)
+        counts = tasks.is_application(module) or (task is not None and module.startswith(_TIMER_MODULES))
+        if not counts or task in tasks.in_call:
+            return start(time, callback, *args, **options)
+        timer = Timer(task)
+        if module == _SLEEP_MODULE:
+            timer.sleep_seconds = time
+
+        def fire() -> None:
+            if timer.sleep_seconds is None and tasks.on_timeout:
+                tasks.on_timeout(timer)
+                tasks.timers.discard(timer)  # `asyncio.timeout` does not cancel a handle that has fired.
+            callback(*args)
+
+        timer.handle = start(time, fire, **options)
+        tasks.timers.add(timer)
+        return timer.handle
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
+        tasks = handler_tasks()
+        if tasks is None:
+            return self._run_in_executor(executor, func, *args)
+        context, has_started = copy_context(), threading.Event()
+
+        def run_in_job() -> Any:
+            has_started.set()
+            return context.run(func, *args)
+
+        is_thread_pool = executor is None or isinstance(executor, concurrent.futures.ThreadPoolExecutor)
+        if is_thread_pool and not isinstance(executor, _INTERPRETER_POOL):
+            future = self._run_in_executor(executor, run_in_job)
+        else:
+            has_started.set()
+            future = self._run_in_executor(executor, func, *args)
+        tasks.threads[future] = has_started
+        future.add_done_callback(tasks.threads.pop)
+        return future
+
+
+def _module_of(callback: Any) -> str:
+    function = getattr(callback, "func", callback)  # It may be a `functools.partial`.
+    owner = getattr(function, "__self__", function)  # A built-in method, such as `Task.cancel`, names no module.
+    return getattr(function, "__module__", None) or type(owner).__module__

@@ -1,0 +1,176 @@
+"""Handlers on the application's own event loop, beside other code and with real libraries."""
+
+import asyncio
+import importlib
+import multiprocessing
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from contextvars import ContextVar
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import anyio
+import httpx
+import pytest
+from fastmcp import Client, FastMCP
+
+from journal import App
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
+
+
+@pytest.fixture(
+    params=["asyncio", pytest.param("uvloop", marks=pytest.mark.not_on("win32", reason="uvloop needs Unix"))]
+)
+def run(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]]:
+    with asyncio.Runner(loop_factory=importlib.import_module(request.param).new_event_loop) as runner:
+        yield runner.run
+
+
+@pytest.fixture
+def app(tmp_path: Path) -> Iterator[App]:
+    app = App(tmp_path / "journal")
+    yield app
+    app.close()
+
+
+async def settled(job: Any) -> str:
+    """Return a job's status once it has stopped running."""
+    await asyncio.to_thread(wait_until, lambda: job.info().status not in ("pending", "running"))
+    return str((await asyncio.to_thread(job.info)).status)
+
+
+def test_only_the_job_with_a_running_timer_is_parked(app: App, run: Any) -> None:
+    @app.handler
+    async def fulfil(timer: str) -> None:
+        if timer == "asyncio":
+            async with asyncio.timeout(3600):
+                await app.wait_for_async("approval")
+        elif timer == "anyio":
+            with anyio.fail_after(3600):
+                await app.wait_for_async("approval")
+        elif timer == "sleep":
+            reminder = asyncio.create_task(asyncio.sleep(3600))
+            try:
+                await app.wait_for_async("approval")
+            finally:
+                reminder.cancel()
+        else:
+            await asyncio.sleep(0.001)
+            with anyio.move_on_after(0.002):
+                await asyncio.sleep(3600)
+            await app.wait_for_async("approval")
+
+    async def main() -> list[str]:
+        async with asyncio.timeout(TIMEOUT_SECONDS), app.worker_async():
+            jobs = [await fulfil.submit_async(timer, id=timer) for timer in ("asyncio", "anyio", "sleep", "over")]
+            return [await settled(job) for job in jobs]
+
+    assert run(main()) == ["parked", "parked", "parked", "waiting"]
+
+
+def test_other_code_on_the_loop_sees_no_change(app: App, run: Any) -> None:
+    colour = ContextVar("colour", default="none")
+
+    @app.handler
+    async def paint(_: int) -> str:
+        colour.set("red")
+        return await asyncio.get_running_loop().run_in_executor(None, colour.get)
+
+    async def observe() -> list[Any]:
+        loop, seen = asyncio.get_running_loop(), list[Any]()
+        colour.set("blue")
+        cancelled = loop.call_at(when=loop.time() + 3600, callback=seen.clear)
+        cancelled.cancel()
+        handle = loop.call_later(0.001, seen.append, "fired")
+        await asyncio.sleep(0.01)
+        task = asyncio.create_task(asyncio.sleep(0, "result"), name="named")
+        in_thread = await loop.run_in_executor(executor=None, func=colour.get)
+        return [seen, type(handle), cancelled.cancelled(), type(task), task.get_name(), await task, in_thread]
+
+    async def main() -> None:
+        before = await observe()
+        async with app.worker_async():
+            job = await paint.submit_async(1, id="a")
+            assert await job.result_async(TIMEOUT_SECONDS) == "red"
+            assert await observe() == before
+
+    run(main())
+
+
+def test_handler_can_use_a_process_pool(app: App, run: Any) -> None:
+    @app.handler
+    async def compute(number: int) -> int:
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            return await asyncio.get_running_loop().run_in_executor(pool, abs, number)
+
+    async def main() -> Any:
+        async with app.worker_async():
+            return await (await compute.submit_async(-7, id="a")).result_async(TIMEOUT_SECONDS)
+
+    assert run(main()) == 7
+
+
+def test_jobs_share_a_connection_pool_across_their_waits(app: App, run: Any) -> None:
+    ports = []
+
+    class Provider(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            ports.append(self.client_address[1])
+            self.send_response_only(204)
+            self.end_headers()
+
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Provider)
+    client = httpx.AsyncClient(base_url=f"http://127.0.0.1:{server.server_port}", trust_env=False)
+
+    @app.effect
+    async def notify(event: str) -> None:
+        await client.get(f"/{event}")
+
+    @app.handler
+    async def fulfil(order: str) -> None:
+        await notify("asked")
+        await app.wait_for_async("approval")
+        await notify("approved")
+
+    async def main() -> None:
+        async with client, app.worker_async():
+            for order in "ab":
+                job = await fulfil.submit_async(order, id=order)
+                assert await settled(job) == "waiting"
+                await job.deliver_async("approval")
+                await job.result_async(TIMEOUT_SECONDS)
+
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            run(main())
+        finally:
+            server.shutdown()
+    assert ports == [ports[0]] * 4
+
+
+def test_job_can_wait_with_an_open_mcp_session(app: App, run: Any) -> None:
+    server = FastMCP("shop")
+
+    @server.tool
+    def price() -> int:
+        return 7
+
+    @app.handler
+    async def fulfil(order: str) -> Any:
+        async with Client(server) as client:
+            await app.wait_for_async("approval")
+            return (await client.call_tool("price")).data
+
+    async def main() -> Any:
+        async with app.worker_async():
+            job = await fulfil.submit_async("a", id="a")
+            assert await settled(job) == "waiting"
+            await job.deliver_async("approval")
+            return await job.result_async(TIMEOUT_SECONDS)
+
+    assert run(main()) == 7
