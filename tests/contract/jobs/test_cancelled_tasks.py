@@ -221,3 +221,79 @@ def test_task_group_undoes_the_effect_that_was_running_when_another_failed(site:
     job = trip.submit(1, id="a")
     site.run()
     assert (job.result(0), site.done) == (["hotel"], ["hotel", "note", "undo hotel"])
+
+
+def test_replayed_failure_waits_for_a_task_that_had_started_its_effect(site: Site, app: App) -> None:
+    hotel, undo_hotel = site.async_effect("hotel"), site.async_effect("undo hotel")
+    has_hotel = asyncio.Event()
+
+    @app.effect(permanent=KeyError)
+    async def car() -> None:
+        await has_hotel.wait()
+        raise KeyError("sold out")
+
+    @app.handler
+    async def trip(order: int) -> None:
+        booked = []
+
+        async def stay() -> None:
+            await asyncio.sleep(0.03)  # In a replay, the failure is at hand long before.
+            booked.append(await hotel())
+            has_hotel.set()
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(stay())
+                group.create_task(car())
+        except* EffectFailedError:
+            if booked:
+                await undo_hotel()
+        await app.sleep_async("survey", 60)
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["hotel", "undo hotel"])
+
+
+def test_replay_raises_an_old_failure_after_the_result_that_the_handler_saw_first(site: Site, app: App) -> None:
+    undo_hotel = site.async_effect("undo hotel")
+
+    @app.effect(permanent=KeyError)
+    async def car() -> None:
+        raise KeyError("sold out")
+
+    has_failed = asyncio.Event()
+
+    @app.effect(idempotent=True)
+    async def hotel() -> None:
+        await has_failed.wait()
+
+    @app.handler
+    async def trip(order: int) -> list[str]:
+        booked = []
+
+        async def stay() -> None:
+            await hotel()
+            booked.append("hotel")
+
+        async def drive() -> None:
+            try:
+                await car()
+            finally:
+                has_failed.set()
+
+        first = asyncio.create_task(drive())
+        if not has_failed.is_set():  # The first execution ends before it acts on the failure.
+            await asyncio.gather(first, stay(), return_exceptions=True)
+            raise ConnectionError
+        try:
+            await asyncio.gather(first, stay())
+        except EffectFailedError:
+            seen = booked.copy()
+            await undo_hotel()
+        await app.sleep_async("survey", 60)
+        return seen
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == (["hotel"], ["undo hotel"])

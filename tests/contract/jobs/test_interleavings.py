@@ -1,18 +1,21 @@
 """Changes that another process makes between two steps of a worker."""
 
 import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from journal import App, NotPerformed, Retry
+from journal import App, EffectFailedError, NotPerformed, Retry
 from journal._core.jobs.changes import cancelling
 from journal._core.jobs.model import topics
 from journal._core.jobs.queue import intake, schedules
 from journal._core.jobs.queue.claims import Queue
-from journal._core.jobs.running import calls, waits
+from journal._core.jobs.running import calls, path as path_checks, waits
 from journal._core.jobs.running.calls import EffectInJob
 from journal._core.jobs.services import timers
 from journal._core.log import append
@@ -23,7 +26,7 @@ from tests.support.apps import DAY
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
-from tests.support.threads import BackgroundCall
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 
 def test_value_that_arrives_just_before_the_timeout_is_recorded_is_returned(app: App, races: Races) -> None:
@@ -224,3 +227,47 @@ def test_priority_applies_although_a_job_is_cancelled_during_the_intake(site: Si
     site.recover()
 
     assert site.done == [9, 1]
+
+
+def test_failed_effect_is_not_marked_as_skipped_while_another_thread_replays_it(
+    site: Site, app: App, races: Races
+) -> None:
+    release, ship = site.effect("release"), site.effect("ship")
+    is_skipping, has_failed, has_shipped = threading.Event(), threading.Event(), threading.Event()
+    is_first = Stub(True, False, False)
+
+    @app.effect(permanent=KeyError)
+    def reserve() -> None:
+        raise KeyError("sold out")
+
+    def let_the_other_thread_overtake() -> None:
+        is_skipping.set()
+        assert has_failed.wait(TIMEOUT_SECONDS)
+
+    def try_to_reserve() -> None:
+        assert is_skipping.wait(TIMEOUT_SECONDS)
+        try:
+            reserve()
+        except EffectFailedError:
+            has_failed.set()
+            assert has_shipped.wait(TIMEOUT_SECONDS)
+        finally:
+            release()
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if is_first():  # The failure is recorded, but not that the handler went on after it.
+            with contextlib.suppress(EffectFailedError):
+                reserve()
+            races.after(path_checks, "supersede", let_the_other_thread_overtake)
+            raise ConnectionError
+        with ThreadPoolExecutor() as pool:
+            branch = pool.submit(copy_context().run, try_to_reserve)
+            ship()
+            has_shipped.set()
+            branch.result()
+        app.sleep("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["ship", "release"])

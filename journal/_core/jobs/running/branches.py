@@ -173,6 +173,13 @@ class Replay:
             if call_id(call) in self.unreached:
                 self.required[call_id(call)] = call
 
+    def skip(self, call: CallId, note: Callable[[], None]) -> bool:
+        """Return whether a call is still `skippable`. If so, call `note` before any branch can reach it."""
+        with self._lock:
+            if is_skippable := call in self.skippable:
+                note()
+            return is_skippable
+
     def require_wait(self, wait: CallRecord, patch: CallId) -> None:
         """Add a recorded wait to `patched_waits`, unless it was reached or the handler has cancelled it."""
         with self._lock:
@@ -196,8 +203,10 @@ class Replay:
         for open_call in self.open_calls.copy():
             open_call.wake()
 
-    def take_turn(self, open_call: OpenCall, rank: Rank) -> Steps[None]:
-        """Wait for the calls in progress that have a lower rank.
+    def take_turn(
+        self, open_call: OpenCall, rank: Rank, follows: Callable[[CallRecord], bool] | None = None
+    ) -> Steps[None]:
+        """Wait for the calls in progress that have a lower rank, and for the required calls that this one `follows`.
 
         Unless the rank is `UNRECORDED`, all other calls then wait until this one has returned or calls `give_way`.
         """
@@ -208,12 +217,19 @@ class Replay:
                 return
             bisect.insort(self._line, (rank, next(self._arrivals), open_call))
         try:
+            while follows and self._awaits_branch(open_call, follows):
+                self._check()
+                yield Block(open_call, _CHECK_SECONDS)
             while not (yield from self._leave_line(open_call)):
                 self._check()
                 yield Block(open_call)
         except BaseException:  # A call that was cancelled during a commit gets in line after `end`.
             self.give_way(open_call)
             raise
+
+    def _awaits_branch(self, open_call: OpenCall, follows: Callable[[CallRecord], bool]) -> bool:
+        call = self._first(self.required)
+        return call is not None and follows(call) and not self._has_stalled(open_call, QUIET_SECONDS + call.age / 1e9)
 
     def _leave_line(self, open_call: OpenCall) -> Steps[bool]:
         if open_call.is_async and self._is_next(open_call):

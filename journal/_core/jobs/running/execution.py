@@ -210,9 +210,15 @@ class Execution:
             yield Block(open_call, seconds)
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
-        """Wait for the calls in progress whose outcomes were recorded before that of `call`."""
+        """Wait for the calls in progress whose outcomes were recorded before that of `call`.
+
+        A failure may cancel other branches, so it also waits for the effects that they had started when it was seen.
+        """
         rank = self.replay.outcomes.get(call_id(call), UNRECORDED)
-        yield from self.replay.take_turn(open_call, rank)
+        follows = None
+        if (row := self.history.calls.get(call_id(call))) and row.record.seen_outcome:
+            follows = partial(self.history.started_before, row.position)
+        yield from self.replay.take_turn(open_call, rank, follows)
         if rank[0] < math.inf:
             self.note_seen(int(rank[0]))
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from msgspec.structs import replace
+
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import declaration
@@ -75,6 +77,14 @@ class History:
         """Return the latest record of a call, or `None` if it has none."""
         row = self.calls.get(call_id(call))
         return row.record if row else None
+
+    def started_before(self, position: int, call: CallRecord) -> bool:
+        """Return whether the first record of a recorded call precedes a position."""
+        return first_position(self.calls[call_id(call)]) < position
+
+    def note_skipped(self, row: Row[CallRecord]) -> None:
+        """Treat a call as skipped before that is committed. A branch that reaches it then records that it is not."""
+        self.remember(replace(row, record=replace(row.record, is_skipped=True)))
 
     def effects_like(self, call: CallRecord) -> list[CallRecord]:
         """Return the calls of an effect with the same arguments that earlier executions made, under any key."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from functools import partial
 
 from journal import errors
 from journal._codec.keys import decode_key, encode_key
@@ -122,9 +123,10 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
     for name, row in execution.replay.skippable.copy().items():
         # Code that has no call of `patched` here is running the job, as after a rollback.
         is_bypassed_patch = open_call.is_main and row.record.is_main
-        if row.record.kind == "effect" or is_bypassed_patch:
+        may_skip = row.record.kind == "effect" or is_bypassed_patch
+        if may_skip and execution.replay.skip(name, partial(execution.history.note_skipped, row)):
             write = supersede(row, execution.ctx.now(), first=first_position(row), traceback=None, is_skipped=True)
-            # This conflicts if a branch has reached the call after all.
+            # This conflicts if a branch has made the call meanwhile.
             yield from execution.recorder.record_all([], write)
             execution.replay.skippable.pop(name, None)
 
