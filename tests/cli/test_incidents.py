@@ -237,7 +237,7 @@ def test_long_lists_are_shortened_unless_full(collector: Collector, command: Com
     collector.park(*"abcdefghijkl", failure=TimeoutError)
 
     assert "and 2 more; pass --full" in command("status", 1).stdout
-    assert command("status --full", 1).stdout.count('"charge"]') == 12
+    assert command("status --full", 1).stdout.count(',"charge",') == 12
 
 
 @pytest.mark.postgres

@@ -20,6 +20,7 @@ from journal._format.records import LATE, VIA_RUN
 from journal._store import Write
 from journal.admin import Admin
 from journal.testing import ManualClock
+from tests.support.keys import key_in_job
 
 
 def handler_of(app: App, *arguments: Any, **options: Any) -> Any:
@@ -95,7 +96,7 @@ class Collector:
     def duplicate(self, job_id: str) -> tuple[Any, ...]:
         """Make the charge of a new job a known duplicate, and return its key."""
         self.park(job_id, failure=TimeoutError)
-        key = ("collect", 1, job_id, "charge")
+        key: tuple[Any, ...] = key_in_job(self.app.journal, "collect", job_id, "charge")
         self.admin.resolve(key, NotPerformed("not found"), actor="ben", reason="asked")
         self.app.recover()
         report_success_late(self.app.journal, key, b'"ch-late"')

@@ -27,6 +27,8 @@ UNFINISHED = DATA / "format-4-unfinished"
 SCHEMA = "old_jobs"
 DAY = 86_400
 ORDERS = ("expired", "completed", "erased", "approved", "parent", "cancelled", "uncertain")
+_ONCE_PER = "key" if __name__ == "__main__" else "once_per"
+"""The option had another name in version 0.3, which runs the script."""
 
 
 class Shop:
@@ -36,7 +38,9 @@ class Shop:
         self.app = app = App(location, clock=clock, grace=60, concurrency=1, retention=30 * DAY)
         self.calls: list[str] = []
 
-        @app.effect(key=lambda message: message, retry=Retry(attempts=1))
+        options: dict[str, Any] = {_ONCE_PER: lambda message: message}
+
+        @app.effect(retry=Retry(attempts=1), **options)
         def send(message: str) -> str:
             self.calls.append(message)
             if message == "uncertain":

@@ -16,7 +16,7 @@ from tests.support.stubs import Boom, Stub, unused
 KEY = ("charge", 1)
 
 
-def test_call_without_key_is_rejected(service: Service) -> None:
+def test_call_without_once_per_is_rejected(service: Service) -> None:
     with pytest.raises(RuntimeError, match="once_per="):
         service.finish(service.effect(unused())(1))
     assert service.app.journal.head() == 0

@@ -21,9 +21,9 @@ from tests.support.stubs import Boom, Stub
 from tests.support.threads import BackgroundCall, BlockingStub
 
 
-def test_replay_returns_recorded_results_and_ignores_changed_arguments(service: Service) -> None:
+def test_replay_returns_recorded_results_and_ignores_arguments_that_are_not_compared(service: Service) -> None:
     send, compute, numbers = Stub("ch_1"), Stub(7), itertools.count()
-    charge, quote = service.effect(send), service.step(compute)
+    charge, quote = service.effect(send, match=[]), service.step(compute, match=[])
 
     async def fulfil(order: Any) -> Any:
         results = [await charge(next(numbers)), await quote(next(numbers))]

@@ -158,7 +158,7 @@ def test_open_intent_of_a_finished_job_is_reconciled(service: Service, is_cancel
     assert (service.record(service.charge_key).phase, send.count) == ("failed", 1)
 
 
-@pytest.mark.parametrize("change", [{"name": "pay"}, {"key": by_order}])
+@pytest.mark.parametrize("change", [{"name": "pay"}, {"once_per": by_order}])
 def test_changed_code_parks_a_job_until_fitting_code_returns(deploy: Deploy, change: Any) -> None:
     send = Stub(1)
     for options, end in [({}, ("waiting", "sleep")), (change, ("parked", "code-changed")), ({}, ("completed", None))]:

@@ -48,7 +48,7 @@ SUM = journal.Reducer(int, lambda total, order: total + order, int)
 
 
 class Shop:
-    """An app that keeps jobs for a day and their IDs for a month. `charge` has job-scope keys, and `mail` shared ones.
+    """An app that keeps jobs for a day and their IDs for a month. Only `mail` and `quote` have `once_per`.
 
     Attributes:
         runs: The name and the argument of each attempt.

@@ -207,7 +207,7 @@ def test_failing_branch_lets_running_effects_finish(
     job = fulfil.submit(1, id="a")
     asyncio.run(app.recover_async())
     assert status(job) == end
-    assert {record.key[-1]: record.phase for record in app.journal.effects()} == {
+    assert {record.key[3]: record.phase for record in app.journal.effects()} == {
         "charge": "accepted",
         "reserve": "failed",
     }

@@ -9,6 +9,7 @@ import pytest
 from journal import Accepted, App, JobCancelledError, NotPerformed, Retry
 from journal._core.jobs.queue import claims, lanes
 from journal.app.worker import services
+from tests.support.keys import key_in_job
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -285,7 +286,7 @@ def test_cancelled_job_holds_its_order_value_while_its_uncertain_request_may_arr
     assert status(second) == ("pending", None)
 
     if end == "resolution":
-        site.admin.resolve(("work", 1, first.id, "charge"), Accepted(None), **BY)
+        site.admin.resolve(key_in_job(site.app.journal, "work", first.id, "charge"), Accepted(None), **BY)
     site.recover(after=1 if end == "grace" else 0)
     assert status(second) == COMPLETED
 

@@ -214,7 +214,7 @@ class Client:
         if info.reason != "uncertain" or not isinstance(info.key, tuple) or "mail" not in info.key:
             self.parked_without_cause[info.id] = info
             return
-        record, key = self.app.journal.record(info.key), str(info.key[-1])
+        record, key = self.app.journal.record(info.key), f"{info.id}/mail"
         if record is None or record.phase != "uncertain":
             return
         started_at = max(event.at for event in self.app.journal.history(info.key) if event.phase == "intent") / 1e9

@@ -14,7 +14,7 @@ DAY: Final = 86_400
 
 
 def _declare(app: App, on_run: Callable[[str], None]) -> Any:
-    """Return a handler whose jobs call an effect with a job-scope key, and one with a shared key."""
+    """Return a handler whose jobs call an effect of their own, and one with `once_per`."""
     charge = app.effect(name="charge")(lambda name: on_run(name))  # noqa: PLW0108 - the parameter needs a name
     mail = app.effect(name="mail", once_per=lambda name: name)(lambda name: on_run(name))  # noqa: PLW0108 - as above
     return app.handler("jobs", name="job")(lambda name: [charge(name), mail(name)])
@@ -48,5 +48,5 @@ def repeated_jobs(directory: Path, finished: Collection[str]) -> Iterator[str]:
         handler.submit_all((prefix + name, name) for name in finished for prefix in ("", "again "))
         app.recover()
     for name in finished:
-        if runs.count(name) != 1:  # Only the job-scope effect of the new ID runs.
+        if runs.count(name) != 1:  # Only the new job's own effect runs.
             yield f"the ID or the key of finished job {name!r} ran again"

@@ -98,7 +98,7 @@ def finish(workspace: Workspace, *versions: Version) -> list[JobInfo]:
                 shop.app.recover()
                 for job in shop.app.jobs(status="parked"):
                     if job.reason == "uncertain" and job.key and (record := j.record(job.key)):
-                        assert job.key[-1] in ("queryable", "renamed")
+                        assert job.key[3] in ("queryable", "renamed")
                         j.resolve(
                             job.key, NotPerformed("not found"), expected_position=record.position, reason="checked"
                         )
