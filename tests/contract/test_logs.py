@@ -399,3 +399,16 @@ def test_logger_without_level_methods_is_rejected(open_journal: Callable[..., Jo
     with pytest.raises(TypeError, match="logger"):
         open_journal(logger=logger)
     open_journal().close()
+
+
+@pytest.mark.parametrize("error, attempts", [(Boom("timed out"), [2]), (journal.NotPerformed("refused"), [])])
+def test_intent_that_runs_again_after_an_unknown_outcome_logs_a_warning(
+    logged_journal: Journal, logger: RecordingLogger, error: Exception, attempts: list[int]
+) -> None:
+    send = Stub(error, "sent")
+    logged_journal.append("orders", 7, op_id="7")
+    for _ in range(2):
+        logged_journal.recover(0, intents=lambda _: [Intent(key="mail", run=send)])
+
+    lines = logger.named("effect_repeated")
+    assert [(line.level, line.values["attempt"]) for line in lines] == [("warning", each) for each in attempts]

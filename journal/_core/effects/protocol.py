@@ -225,6 +225,8 @@ class EffectCall(msgspec.Struct):
             # The run is not a generator of its own, because every request resumes each level of `yield from`.
             started = self.started
             ctx, intent = self.ctx, started.record
+            if intent.may_have_happened and self.supervisor is None:
+                yield Log("warning", "effect_repeated", {"key": self.key, "attempt": intent.attempts})
             self.has_called = True
             try:
                 if intent.not_after and ctx.now() >= intent.not_after:
