@@ -1,7 +1,10 @@
 """A job takes one path."""
 
 import contextlib
+import logging.handlers
 import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import Any
 
 import pytest
@@ -616,3 +619,52 @@ def test_patch_after_the_result_of_an_unrelated_job_is_new(site: Site, app: App)
     site.run()
 
     assert job.result(0) is True
+
+
+def test_filter_with_is_replaying_drops_repeated_lines(site: Site, app: App) -> None:
+    log = logging.Logger("shop")  # noqa: LOG001 - it must not outlive the test
+    lines = logging.handlers.BufferingHandler(100)
+    log.addHandler(lines)
+    log.addFilter(lambda _: not app.is_replaying())
+
+    @app.effect
+    def ship() -> None:
+        log.info("in the effect")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        log.info("started")
+        with ThreadPoolExecutor() as pool:
+            pool.submit(copy_context().run, log.info, "in a branch").result()
+            pool.submit(log.info, "in another thread").result()
+        app.sleep("pack", 60)
+        log.info("packed")
+        ship()
+
+    fulfil.submit(1, id="a")
+    site.run()
+    log.info("outside")
+    assert [line.msg for line in lines.buffer] == [
+        *("started", "in a branch", "in another thread"),
+        *("in another thread", "packed", "in the effect", "outside"),
+    ]
+
+
+def test_replay_that_skips_a_step_has_caught_up_at_its_first_new_call(site: Site, app: App) -> None:
+    ship, seen = site.effect("ship"), []
+
+    @app.step
+    def quote() -> None: ...
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if not seen:
+            quote()
+        seen.append(app.is_replaying())
+        app.sleep("pack", 60)
+        ship()
+        seen.append(app.is_replaying())
+
+    fulfil.submit(1, id="a")
+    site.run()
+    assert seen == [False, True, False]

@@ -77,6 +77,7 @@ class Execution:
         new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
         patches: The answers that `App.patched` has chosen in this execution.
         last_seen: The highest position of an outcome that the handler has got.
+        is_live: Whether the execution has written or run anything.
         has_returned: Whether the handler's own function has returned.
         is_cancelled: Whether a call has raised `Cancelled`.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
@@ -115,6 +116,7 @@ class Execution:
         self.new_waits: set[CallId] = set()
         self.patches: dict[str, bool] = {}
         self.last_seen = 0
+        self.is_live = False
         self.has_returned = False
         self.is_cancelled = False
         self.is_dry = is_dry
@@ -288,6 +290,10 @@ class Execution:
         """Return whether something has asked to end the execution without a result."""
         return bool(self.endings)
 
+    def is_replaying(self) -> bool:
+        """Return whether the execution has yet to catch up with the earlier ones. New code may never reach them all."""
+        return bool(self.replay.unreached) and not (self.is_live or self.endings or self.has_returned)
+
     def check(self) -> None:
         """Raise `Suspended` if the execution is ending or the worker is shutting down."""
         if self.is_suspended() or self._has_ended:
@@ -296,7 +302,8 @@ class Execution:
             raise self.suspend(Ending(event="release"))
 
     def stop_if_dry(self) -> None:
-        """End a trial, because the next thing would write or run."""
+        """Note that the next thing writes or runs. That ends a trial."""
+        self.is_live = True
         if self.is_dry:
             raise self.suspend(Ending(event="release"))
 
