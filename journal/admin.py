@@ -284,6 +284,7 @@ class Admin:
 
         `actor` is your name and `reason` your explanation; both are stored. With `accept_changes=True`, a retried job
         whose replay took another path continues on the new path. With `force=True`, a cancelled job does not clean up.
+        Without it, a job that is cleaning up already is skipped.
         `progress` is called with the number of jobs done so far.
         """
         if not isinstance(preview, Preview):

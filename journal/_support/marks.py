@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 E = TypeVar("E", bound=BaseException)
 
 _MISUSE: Final = "_journal_misuse"
+_REPORTED: Final = "_journal_reported"
 _UNSENT: Final = "_journal_unsent"
 _ESCAPED_AT: Final = "_journal_escaped_at"
 
@@ -24,6 +25,17 @@ def mark_misuse(error: E) -> E:
 def is_misuse(error: BaseException) -> bool:
     """Return whether an exception was marked as a wrong use of this library, which a retry cannot fix."""
     return _MISUSE in vars(error)
+
+
+def mark_reported(error: E) -> E:
+    """Mark an exception that stands for one which the `on_error` hooks have already got, and return it."""
+    vars(error)[_REPORTED] = True
+    return error
+
+
+def is_reported(error: BaseException) -> bool:
+    """Return whether the `on_error` hooks should skip an exception."""
+    return _REPORTED in vars(error)
 
 
 def mark_unsent(error: E) -> E:

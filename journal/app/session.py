@@ -25,6 +25,7 @@ from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
 from journal._store import CLOSED, RESTORED_KEY, Decision, Row
+from journal._support.marks import is_reported
 from journal._support.redaction import error_text
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
@@ -148,7 +149,8 @@ class Session:
             worker.note_change()
 
     def _report_error(self, error: BaseException, claim: Row[JobRecord] | None) -> None:
-        self.call_error_hooks(error, None if claim is None else info_of(claim))
+        if not is_reported(error):
+            self.call_error_hooks(error, None if claim is None else info_of(claim))
 
     def call_error_hooks(self, error: BaseException, job: JobInfo | None) -> None:
         """Pass an exception to the functions of `App.on_error`."""

@@ -21,7 +21,9 @@ _Kind = Annotated[str, typer.Argument(metavar="KIND", help="`handler` or `effect
 _Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the handler or effect.")]
 _Status = Annotated[
     str | None,
-    typer.Option("--status", metavar="STATUS", help="One of pending, running, waiting, parked, completed, cancelled."),
+    typer.Option(
+        "--status", metavar="STATUS", help="One of pending, running, waiting, parked, completed, failed, cancelled."
+    ),
 ]
 _Prefix = Annotated[str | None, typer.Option("--prefix", metavar="TEXT", help="Select IDs that start with this text.")]
 _Labels = Annotated[
@@ -160,6 +162,7 @@ def cancel(
     children: Annotated[
         bool, typer.Option("--children", help="Also cancel the job's descendants. Not with --all.")
     ] = False,
+    force: Annotated[bool, typer.Option("--force", help="Stop the job without its cleanup, or during it.")] = False,
     every: _Every = False,
     dry_run: _DryRun = False,
     handler: HandlerName = None,
@@ -176,8 +179,8 @@ def cancel(
 ) -> None:
     """Cancel one job or many, so that they start no further effect.
 
-    With `--all`, this asks for confirmation on a terminal. Exits with 1 if the job has already finished, or if some jobs
-    were skipped because they changed.
+    A handler with `on_cancel="raise"` first cleans up. With `--all`, this asks for confirmation on a terminal. Exits
+    with 1 if the job has finished or is cleaning up already, or if some jobs were skipped for that or another change.
     """
     _check_target(job_id, every, dry_run, status, prefix, labels, error, group, parent)
     if every and children:
@@ -188,14 +191,17 @@ def cancel(
                 admin, labels, parent, handler=handler, status=status, prefix=prefix, error=error, group=group
             )
             preview = _preview(admin, "cancel", filters, position)
-            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json)
+            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, force=force)
             return
         job = _find(admin, job_id, handler)
         reason = actions.require_reason(reason)
         applied = admin.cancel(
-            job.handler, job.id, actor=actor, reason=reason, children=children, expected_position=position
+            job.handler, job.id, actor=actor, reason=reason, children=children, force=force, expected_position=position
         )
-        _report(admin, job, None if applied else "the job had already finished", as_json)
+        problem = "the job had already finished"
+        if job.is_cancelling:
+            problem = "the job is already cleaning up; pass --force to stop it"
+        _report(admin, job, None if applied else problem, as_json)
 
 
 def _check_target(job_id: str | None, every: bool, *bulk_options: object) -> None:
@@ -237,7 +243,7 @@ def _apply(
     *,
     dry_run: bool,
     as_json: bool,
-    accept_changes: bool = False,
+    **options: Any,
 ) -> None:
     if dry_run:
         _print_preview(preview, as_json)
@@ -246,7 +252,7 @@ def _apply(
     if preview.count:
         actions.confirm(f"{preview.action.capitalize()} {common.format_count(preview.count, 'job')}?")
     with progress(preview.action, preview.count, hidden=as_json) as on_progress:
-        applied = admin.apply(preview, actor=actor, reason=reason, accept_changes=accept_changes, progress=on_progress)
+        applied = admin.apply(preview, actor=actor, reason=reason, progress=on_progress, **options)
     verb = "retried" if preview.action == "retry" else "cancelled"
     common.print_report(f"{verb} {common.format_count(applied.changed, 'job')}", as_json, **vars(applied))
     if applied.skipped:
@@ -412,6 +418,7 @@ def explain_expiry(admin: Admin, job_id: str, handler: str | None) -> str | None
 
 def _report(admin: Admin, job: JobInfo, problem: str | None, as_json: bool) -> None:
     job = next(iter(admin.jobs(handler=job.handler, id=job.id).jobs), job)  # It may have expired at once.
-    common.print_item(job, f"job {common.format_key(job.id)} of {job.handler} is {job.status}", as_json)
+    state = "cleaning up" if job.is_cancelling else job.status
+    common.print_item(job, f"job {common.format_key(job.id)} of {job.handler} is {state}", as_json)
     if problem:
         common.fail(f"nothing was changed: {problem}", common.EXIT_FOUND)

@@ -110,6 +110,8 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
 
 def _describe_job(detail: JobDetail) -> Iterator[str]:
     job = detail.job
+    if job.is_cancelling:
+        yield "cancelled, and has yet to finish its cleanup"
     if job.labels:
         yield f"labels: {', '.join(f'{name}={value}' for name, value in job.labels.items())}"
     if job.parent:

@@ -52,6 +52,7 @@ _STATUS_METRICS: Final = {
     "journal_needs_operator": ((), "1 if an operator is needed, otherwise 0."),
     "journal_effects_needing_attention": (("cause",), "Uncertain or stalled effects that no operator has resolved."),
     "journal_jobs": (("handler", "status"), "Unfinished jobs."),
+    "journal_jobs_failed": (("handler",), "Failed jobs that retention has not deleted."),
     "journal_backlog_age_seconds": (("handler",), "How long the oldest pending or overdue job has waited."),
     "journal_outbox_age_seconds": ((), "How long the oldest outbox entry has waited."),
     "journal_workers": (("handler",), "Running background workers."),
@@ -148,6 +149,7 @@ def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
     for handler in status.handlers:
         for name in _JOB_STATUSES:
             yield "journal_jobs", [handler.name, name], getattr(handler, name)
+        yield "journal_jobs_failed", [handler.name], handler.failed
         yield "journal_backlog_age_seconds", [handler.name], handler.backlog_seconds
         yield "journal_workers", [handler.name], sum(handler.name in worker.handlers for worker in status.workers)
 

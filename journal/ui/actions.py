@@ -40,13 +40,13 @@ class Submitted(msgspec.Struct, frozen=True):
 
 def change_job(sent: Submitted) -> str:
     """Retry or cancel a job. Like each action, return the path and the query of the next page."""
-    action = sent.choice("retry", "accept-changes", "cancel", "cancel-all")
+    action = sent.choice("retry", "accept-changes", "cancel", "cancel-all", "force")
     job = {"handler": fields.required(sent.query, "handler"), "id": fields.required(sent.query, "id")}
     options = job | sent.by | {"expected_position": sent.position}
     if action in ("retry", "accept-changes"):
         _require(sent.admin.retry(accept_changes=action == "accept-changes", **options))
     else:
-        _require(sent.admin.cancel(children=action == "cancel-all", **options))
+        _require(sent.admin.cancel(children=action == "cancel-all", force=action == "force", **options))
     return build_url("/job", job | {"done": action})
 
 

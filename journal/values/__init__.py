@@ -436,9 +436,10 @@ class Recovered(msgspec.Struct, _Response, frozen=True):
     """The result of `App.recover`, which runs all jobs that are due: counts of how those jobs ended.
 
     Attributes:
-        completed: The number of jobs that the call ran to their end.
+        completed: The number of jobs that the call completed.
         waiting: The number that it left waiting, for example in a sleep or for a retry.
         parked: The number that it parked.
+        failed: The number that it ended with one of their handler's `permanent` exceptions.
         cursor: A record number up to which all submitted jobs have finished. To see whether that covers a job, compare
             it with `JobInfo.operation_position`.
     """
@@ -447,6 +448,7 @@ class Recovered(msgspec.Struct, _Response, frozen=True):
     completed: int
     waiting: int
     parked: int
+    failed: int = 0
 
 
 class Restored(msgspec.Struct, _Response, frozen=True):

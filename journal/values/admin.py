@@ -232,7 +232,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
 
 
 class HandlerStatus(msgspec.Struct, _Response, frozen=True):
-    """How many unfinished jobs one handler has, as `Admin.status` lists it in `handlers`.
+    """How many unfinished and failed jobs one handler has, as `Admin.status` lists it in `handlers`.
 
     Attributes:
         name: The handler's name.
@@ -243,6 +243,7 @@ class HandlerStatus(msgspec.Struct, _Response, frozen=True):
         parked: The jobs that need an operator.
         backlog_seconds: How long the oldest job that is pending, or past its wake-up time, has waited. 0 if there is
             none.
+        failed: The jobs that ended with a `permanent` exception, and that retention has not deleted.
     """
 
     name: str
@@ -252,6 +253,7 @@ class HandlerStatus(msgspec.Struct, _Response, frozen=True):
     waiting: int
     parked: int
     backlog_seconds: float
+    failed: int = 0
 
 
 class WorkerInfo(msgspec.Struct, _Response, frozen=True):

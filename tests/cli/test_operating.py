@@ -201,3 +201,19 @@ def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: li
         shop.recover()
 
         assert job.info().result == "7"
+
+
+def test_cancel_lets_a_job_clean_up_unless_it_is_forced(mailer: Mailer, command: Command) -> None:
+    @mailer.app.handler(on_cancel="raise")
+    def pay(_: int) -> None:
+        mailer.app.wait_for("approval")
+
+    pay.submit_all([("a", 0), ("b", 0)])
+    mailer.recover()
+
+    assert "is cleaning up" in command("cancel a --reason left").stdout
+    assert "yet to finish its cleanup" in command("show a").stdout
+    assert "pass --force" in command("cancel a --reason left", 1).stderr
+    assert "is cancelled" in command("cancel a --force --reason left").stdout
+    command("cancel --all --force --reason left")
+    assert pay.job("b").info().status == "cancelled"

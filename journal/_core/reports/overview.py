@@ -147,7 +147,7 @@ def _overdue_timers(reader: Reader, now: int) -> Iterator[JobRecord]:
 
 
 def _handler_status(store: Any, name: str, saved: HandlerRow, due_since: int, now: int) -> HandlerStatus:
-    counts = {status: store.count(status_prefix(status, name)) for status in UNFINISHED}
+    counts = {status: store.count(status_prefix(status, name)) for status in (*UNFINISHED, "failed")}
     pending = job_reading.first_rows(store, status_prefix("pending", name), 1)
     times = [due_since, *(row.record.ready_at or row.record.at for row in pending)]
     if first := [row.record for row in islice(job_reading.unrecorded_jobs(store, name, saved.stream), PAGE_RECORDS)]:

@@ -10,6 +10,7 @@ import os
 import secrets
 import threading
 import time
+from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
@@ -84,7 +85,7 @@ class Dispatcher:
         self._stopped = threading.Event()
         self._error: BaseException | None = None
         self._statuses: dict[bytes, str] = {}
-        self._completed = 0
+        self._finished: Counter[str] = Counter()
 
     # Until no work is due
 
@@ -126,7 +127,9 @@ class Dispatcher:
         streams = {name: handler.stream for name, handler in state.queue.handlers.items()}
         cursor = Cursor(reading.finished_through(state.session.ctx.store, streams))
         left = list(self._statuses.values())
-        return Recovered(cursor, self._completed, left.count("waiting"), left.count("parked"))
+        return Recovered(
+            cursor, self._finished["completed"], left.count("waiting"), left.count("parked"), self._finished["failed"]
+        )
 
     def next_due(self, *, with_ticks: bool) -> int | None:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""
@@ -335,8 +338,8 @@ class Dispatcher:
     def _count(self, job: JobRecord) -> None:
         key = key_of(job)
         was_running = self._statuses.pop(key, None) == "running"
-        if job.status == "completed" and was_running:
-            self._completed += 1
+        if job.status in ("completed", "failed") and was_running:
+            self._finished[job.status] += 1
         elif job.status in ("running", "waiting", "parked"):
             self._statuses[key] = job.status
 

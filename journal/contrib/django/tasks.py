@@ -18,6 +18,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from journal import Handler, JobInfo, JobNotFoundError, JournalError, NotPerformed
+from journal._support.marks import mark_reported
 from journal._support.redaction import traceback_text
 from journal.admin import Admin, JobDetail
 from journal.app.decorators import allow_large_result, without_secrets
@@ -73,8 +74,8 @@ class JournalBackend(BaseTaskBackend):
 
     Define each task in the `tasks` module of an installed application, or in a module that it imports.
 
-    A task that raises is `FAILED` and is not retried. If a crash interrupts a task, its job is parked, and the task is
-    `FAILED` until an operator decides with `journal resolve`.
+    A task that raises is `FAILED` and is not retried, and its job is `failed`. If a crash interrupts a task, its job is
+    parked, and the task is `FAILED` until an operator decides with `journal resolve`.
 
     The backend has two `OPTIONS`:
 
@@ -156,14 +157,25 @@ class JournalBackend(BaseTaskBackend):
         raise TaskResultDoesNotExist(result_id)
 
 
+class TaskFailedError(Exception):
+    """Ends the job of a task that has raised. The result of the job's effect has the traceback."""
+
+
 @functools.cache
 def _declare_handler(name: str) -> Handler[_Call, Any, None]:
     app, effects = get_app(), _declare_effects()
 
-    @app.handler(name=name, priority=lambda call: call.priority, labels=lambda call: {"task": call.task})
+    @app.handler(
+        name=name,
+        priority=lambda call: call.priority,
+        labels=lambda call: {"task": call.task},
+        permanent=TaskFailedError,
+    )
     def handle(call: _Call) -> None:
         _find_task(call.task)  # Outside the effect, a worker with older code only delays the task.
-        effects[call.is_repeatable](app.current_job())
+        match effects[call.is_repeatable](app.current_job()):
+            case {"__task_error__": {"exception_class_path": str(path)}}:
+                raise mark_reported(TaskFailedError(f"the task {call.task!r} raised {path}"))
 
     return handle
 

@@ -138,7 +138,7 @@ def test_task_that_raises_fails_once_with_its_error() -> None:
 tracked = []
 app.on_error(lambda error, job: tracked.append(type(error)))
 results = [fail.enqueue(), fail.using(queue_name="safe").enqueue(exits=True), unstorable.enqueue()]
-assert app.recover().completed == 3
+assert app.recover().failed == 3
 for result in results:
     result.refresh()
 assert [(each.status, len(each.errors)) for each in results] == [("FAILED", 1)] * 3

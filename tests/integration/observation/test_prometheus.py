@@ -241,3 +241,16 @@ def test_reference_and_alert_rules_name_the_metrics_that_exist() -> None:
     documented = re.findall(r"`(journal_\w+?)(?:_total)?`", reference.read_text(encoding="utf-8"))
     rules = re.findall(r"expr: .*?(journal_\w+)", guide.read_text(encoding="utf-8"))
     assert set(rules) < set(documented) == names
+
+
+def test_metrics_count_failed_jobs(mailer: Mailer) -> None:
+    @mailer.app.handler(permanent=ValueError)
+    def pay(_: int) -> None:
+        raise ValueError
+
+    pay.submit(0, id="1")
+    mailer.recover()
+    registry = CollectorRegistry()
+    registry.register(JournalCollector(mailer.app.journal))
+
+    assert registry.get_sample_value("journal_jobs_failed", {"path": mailer.app.journal.path, "handler": "pay"}) == 1

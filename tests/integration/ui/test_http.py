@@ -164,3 +164,22 @@ def test_invalid_option_is_rejected(name: str, value: object, error: type[Except
     options: dict[str, Any] = {"source": App(":memory:"), "authorize": lambda _request: None, name: value}
     with pytest.raises(error):
         create_app(**options)
+
+
+def test_failed_job_shows_its_error_and_a_cleanup_can_be_stopped(app: App) -> None:
+    @app.handler(permanent=ValueError, on_cancel="raise")
+    def pay(iban: str) -> None:
+        if not iban:
+            raise ValueError("invalid IBAN")
+        app.wait_for("approval")
+
+    _, job = pay.submit_all([("bad", ""), ("good", "DE89")])
+    app.recover()
+    job.cancel()
+    with mounted(app, allow_writes=True) as client:
+        assert "bad" in client.get("jobs?status=failed").text
+        page = client.get("job?handler=pay&id=bad").text
+        assert all(text in page for text in ("failed permanently", "invalid IBAN", "Job failed"))
+        assert "Stop the cleanup" in client.get("job?handler=pay&id=good").text
+        client.post("job?handler=pay&id=good", data={"action": "force", "reason": "x", "position": job.info().position})
+    assert job.info().status == "cancelled"

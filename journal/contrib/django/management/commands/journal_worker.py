@@ -35,7 +35,9 @@ class Command(BaseCommand):
             raise CommandError("--once runs all due jobs; omit --handler and --concurrency")
         if once:
             done = app.recover()
-            self.stdout.write(f"{done.completed} completed, {done.waiting} waiting, {done.parked} parked")
+            self.stdout.write(
+                f"{done.completed} completed, {done.waiting} waiting, {done.parked} parked, {done.failed} failed"
+            )
             return
         with stop_signals(shutdown_timeout) as wait_for_signal, contextlib.ExitStack() as stack:
             try:
