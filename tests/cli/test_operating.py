@@ -217,3 +217,16 @@ def test_cancel_lets_a_job_clean_up_unless_it_is_forced(mailer: Mailer, command:
     assert "is cancelled" in command("cancel a --force --reason left").stdout
     command("cancel --all --force --reason left")
     assert pay.job("b").info().status == "cancelled"
+
+
+def test_failed_job_is_listed_and_shown_with_its_traceback(mailer: Mailer, command: Command) -> None:
+    @mailer.app.handler(permanent=ValueError)
+    def pay(_: int) -> None:
+        raise ValueError("invalid IBAN")
+
+    pay.submit(0, id="a")
+    mailer.recover()
+
+    assert "invalid IBAN" in command("jobs --status failed").stdout
+    assert "Traceback" in command("show a").stdout
+    assert "job failed" in command("show a").stdout

@@ -320,9 +320,9 @@ class Execution:
         """Make the job wait."""
         return self.suspend(Ending(event="wait", reason=reason, error=self._text(error), **fields))
 
-    def park(self, reason: ParkReason, error: BaseException, **fields: Any) -> Suspended:
-        """Park the job."""
-        return self.suspend(Ending(event="park", reason=reason, error=self._text(error), **fields))
+    def park(self, reason: ParkReason, error: BaseException, advice: str = "", **fields: Any) -> Suspended:
+        """Park the job. `advice` is appended to the error's text."""
+        return self.suspend(Ending(event="park", reason=reason, error=f"{self._text(error)}{advice}", **fields))
 
     def fail(self, error: BaseException, traceback: str) -> Suspended:
         """End the job as failed."""

@@ -91,7 +91,8 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
         unchanged = [name for name in (*identity.values, *identity.digests) if name not in changed]
         problem = (
             f"with another value for the {_describe_arguments(changed)} than a recorded call; "
-            f"get values that can vary in a step, or if these may differ, declare it with match={unchanged!r}; "
+            "values that can vary belong in a step; to resume this job, restore the value, "
+            f"or if these may differ, declare it with match={unchanged!r}; "
             "or retry the job with accept_changes=True if it is the same call, or with 'as-new' to run it too"
         )
     else:
@@ -146,6 +147,8 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
         open_call.is_protected = True
         yield from _raise_cancelled(execution, open_call, cleanup)
     known = history.record_of(call)
+    if history.cleanup and known is None:  # It was not made before the cancellation, which has to come first.
+        yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
     if history.cleanup or call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
         return
     open_call.cleanup = cleanup
@@ -198,7 +201,8 @@ def diverge(execution: Execution, action: str, missing: Missing, call: CallRecor
     else:
         problem = (
             f"has not reached {describe_call(missing.call)}, which may have happened; "
-            "make the decision in a step, guard a change of the code with app.patched()"
+            "such a decision belongs in a step; to resume this job, restore the code or data that led there, "
+            "guard a change of the code with app.patched()"
         )
     error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
     return _stop(execution, error, missing, call)
@@ -222,8 +226,9 @@ def _stop(
 def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
     """Park the job because a submission or delivery has the ID of a recorded one, but not its value."""
     error = RuntimeError(
-        f"the replay has reached {describe_call(call)}, but with another value; derive each ID from its item, "
-        "and get lists, times and random values in a step; to keep the first value, retry with accept_changes=True"
+        f"the replay has reached {describe_call(call)}, but with another value; each ID should derive from its "
+        "item, and lists, times and random values belong in a step; to resume this job, restore the value, "
+        "or retry with accept_changes=True to keep the first one"
     )
     return execution.park("diverged", error)
 

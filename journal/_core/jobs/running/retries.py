@@ -37,6 +37,13 @@ _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
     errors.EffectUncertainError: "uncertain",
     errors.EffectConflictError: "conflict",
 }
+_CATCH: Final = "; that is final, so catch this error in the handler or list it as permanent="
+_ADVICE: Final[dict[type[BaseException], str]] = {
+    errors.EffectFailedError: f"{_CATCH}; to run an effect again, resolve it as NotPerformed",
+    errors.JobFailedError: _CATCH,
+    errors.JobCancelledError: _CATCH,
+}
+"""For the errors whose own text has no advice, and which a retry would only raise again."""
 _NEVER_PERMANENT: Final = (
     errors.EffectConflictError,
     errors.EffectInFlightError,
@@ -282,7 +289,8 @@ def fail(execution: Execution, error: BaseException, traceback: str | None = Non
             continue
         if reason := _PARKING_ERRORS.get(type(leaf)):
             key = getattr(leaf, "key", None)
-            return execution.park(reason, leaf, effect=key and encode_key(key), traceback=traceback)
+            advice = _ADVICE.get(type(leaf), "")
+            return execution.park(reason, leaf, advice, effect=key and encode_key(key), traceback=traceback)
         if is_misuse(leaf):
             return execution.park("error", leaf, traceback=traceback)
         if isinstance(leaf, STORAGE_ERRORS):

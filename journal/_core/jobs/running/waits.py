@@ -150,7 +150,10 @@ def wait_for(
     try:
         return codec.load(event.record.value or b"")
     except TypeMismatchError as error:
-        problem = TypeError(f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}")
+        problem = TypeError(
+            f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}; "
+            "set returns= to a union of the old and the new type"
+        )
         raise execution.park("code-changed", problem) from None
 
 
@@ -343,7 +346,7 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
     ]
     for row in later:
         if row.record.operation == own.operation:
-            raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself"))
+            raise execution.park("conflict", RuntimeError(f"job {own.op_id!r} would wait for itself; remove that wait"))
     if not own.order or not later:
         return
     payloads = yield Read(partial(reading.read_payloads, jobs=later))
@@ -351,7 +354,8 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
         if own.order == (row.record.order or intake.try_order(execution.ctx, execution.handler, payload)):
             error = RuntimeError(
                 f"job {own.op_id!r} would wait for job {row.record.op_id!r}, which has the same ordered_by value and "
-                "cannot start before it ends; give the jobs different values or different handlers"
+                "cannot start before it ends; such jobs need different values or different handlers; "
+                "to resume this job, remove that wait"
             )
             raise execution.park("conflict", error)
 
