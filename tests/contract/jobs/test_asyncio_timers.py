@@ -493,3 +493,29 @@ def test_replay_that_beats_a_timeout_does_not_go_on_as_confirmed(site: Site, app
     site.run()
 
     assert (status(job), site.done) == (DIVERGED, ["timed out"])
+
+
+@pytest.mark.parametrize("ending", ["failed", "cancelled"])
+def test_sleeping_task_does_not_park_a_job_that_fails_or_is_cancelled(site: Site, app: App, ending: str) -> None:
+    charge = site.async_effect("charge")
+    tasks = []
+
+    async def heartbeat() -> None:
+        await asyncio.sleep(3600)
+
+    @app.step
+    async def validate() -> None:
+        if ending == "cancelled":
+            await asyncio.to_thread(job.cancel)
+
+    @app.handler(permanent=ValueError, on_cancel="raise")
+    async def fulfil(order: int) -> None:
+        tasks.append(asyncio.create_task(heartbeat()))
+        await validate()
+        await charge()
+        raise ValueError("invalid IBAN")
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert job.info().status == ending
