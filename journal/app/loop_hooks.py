@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextvars import copy_context
 from typing import Any, Final
 
+from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal.app.context import handler_tasks
 from journal.app.tasks import Task, Timer
 
@@ -70,7 +71,7 @@ class _Hooks:
 
     def _start_timer(self, start: Callable[..., Any], time: float, callback: Any, args: Any, options: Any) -> Any:
         tasks = handler_tasks()
-        if tasks is None or tasks.on_timeout is None or time == math.inf:
+        if tasks is None or tasks.holds_back is None or time == math.inf:
             return start(time, callback, *args, **options)
         task, module = asyncio.current_task(self._loop), _module_of(callback)
         counts = tasks.is_application(module) or (task is not None and module.startswith(_TIMER_MODULES))
@@ -81,8 +82,12 @@ class _Hooks:
             timer.sleep_seconds = time
 
         def fire() -> None:
-            if timer.sleep_seconds is None and tasks.on_timeout:
-                tasks.on_timeout(timer)
+            if timer.handle.cancelled():  # It was cancelled while it was held back.
+                return
+            if timer.sleep_seconds is None:
+                if tasks.holds_back and tasks.holds_back(timer):
+                    self._call_later(POLL_SECONDS, fire)
+                    return
                 tasks.timers.discard(timer)  # `asyncio.timeout` does not cancel a handle that has fired.
             callback(*args)
 

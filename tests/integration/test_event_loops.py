@@ -70,6 +70,20 @@ def test_only_the_job_with_a_running_timer_is_parked(app: App, run: Any) -> None
     assert run(main()) == ["parked", "parked", "parked", "waiting"]
 
 
+def test_short_timeout_around_a_wait_is_refused_like_a_long_one(app: App, run: Any) -> None:
+    @app.handler
+    async def fulfil(order: int) -> None:
+        approval = asyncio.ensure_future(app.wait_for_async("approval"))
+        await asyncio.to_thread(wait_until, lambda: any("approval" in str(entry.fields) for entry in app.journal.log()))
+        await asyncio.wait([approval], timeout=0.5)
+
+    async def main() -> str:
+        async with app.worker_async():
+            return await settled(await fulfil.submit_async(1, id="a"))
+
+    assert run(main()) == "parked"
+
+
 def test_other_code_on_the_loop_sees_no_change(app: App, run: Any) -> None:
     colour = ContextVar("colour", default="none")
 

@@ -88,23 +88,6 @@ def test_timeout_around_a_wait_parks_the_job(site: Site, app: App, limit: Any) -
     assert f"{limit.__name__} had an asyncio timeout running" in job.info().error
 
 
-@pytest.mark.lmdb  # The wait has to be recorded before the timeout expires.
-@pytest.mark.slow
-def test_short_timeout_around_a_wait_is_refused_like_a_long_one(
-    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(branches, "QUIET_SECONDS", 3600)
-
-    @app.handler
-    async def fulfil(order: int) -> None:
-        await asyncio.wait([asyncio.ensure_future(app.wait_for_async("approval"))], timeout=1)
-
-    job = fulfil.submit(1, id="a")
-    site.recover()
-
-    assert status(job) == PARKED
-
-
 @pytest.mark.parametrize("wait", ["sleep", "any", "thread"])
 def test_timeout_around_any_kind_of_wait_parks_the_job(site: Site, app: App, wait: str) -> None:
     @app.handler
@@ -519,3 +502,35 @@ def test_sleeping_task_does_not_park_a_job_that_fails_or_is_cancelled(site: Site
     site.run()
 
     assert job.info().status == ending
+
+
+@pytest.mark.slow
+def test_timeout_that_expired_beside_a_busy_task_expires_in_the_replay(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_given_up = asyncio.Event()
+
+    @app.effect
+    async def give_up() -> None:
+        has_given_up.set()
+
+    @app.step
+    async def render() -> None:
+        await has_given_up.wait()
+
+    async def listen() -> None:
+        with anyio.move_on_after(0.05):
+            await asyncio.Future()
+        await give_up()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.gather(app.wait_for_async("paid"), app.wait_for_async("packed"), render(), listen())
+
+    job = fulfil.submit(1, id="a")
+    site.recover()
+    monkeypatch.setattr(branches, "QUIET_SECONDS", 0.3)
+    job.deliver("paid")
+    site.recover()
+
+    assert status(job) == WAITING

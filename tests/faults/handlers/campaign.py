@@ -19,7 +19,7 @@ from tests.faults.handlers.programs import Program, generate
 from tests.faults.handlers.service import Batch, Life
 
 ROOT: Final = Path(__file__).parents[3]
-CORRECT: Final = ("completed", "diverged")
+CORRECT: Final = ("completed", "diverged", "timeout around a wait")
 
 
 @dataclass(frozen=True)
@@ -72,4 +72,6 @@ def _verdict(program: Program, job: JobInfo, performed: Counter[str]) -> str:
     if job.status == "completed":
         is_whole = any(path.required <= sites and not path.raises for path in paths)
         return "completed" if is_whole else "left its path incomplete"
+    if "timeout" in program.choices and "had an asyncio timeout running" in str(job.error):
+        return "timeout around a wait"
     return "diverged" if job.reason == "diverged" and program.choices else "did not complete"
