@@ -101,6 +101,12 @@ def run_as_python(program: Program, job: str) -> Run:
     names: dict[str, Any] = {"app": SimpleNamespace(sleep=lambda *_: None, sleep_async=lambda *_: asyncio.sleep(0))}
     for name in FUNCTIONS:
         names |= twins(name)
+
+    def submit(who: str, **_: str) -> SimpleNamespace:
+        result = names["charge"](who, 1)
+        return SimpleNamespace(result=lambda: result, result_async=lambda: asyncio.sleep(0, result))
+
+    names["invoice"] = SimpleNamespace(submit=submit, submit_async=lambda who, **_: asyncio.sleep(0, submit(who)))
     handle = program.load(names)
     try:
         outcome = asyncio.run(handle(job)) if program.is_async else handle(job)

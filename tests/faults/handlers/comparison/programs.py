@@ -42,10 +42,12 @@ class Program:
     @property
     def can_swap_calls(self) -> bool:
         """Whether threads or unrecorded waits decide the order of equal calls, so that a replay can have another."""
-        return self.shares_calls and any(word in self.source for word in ("ThreadPool", "to_thread", "asyncio.sleep"))
+        return self.shares_calls and any(
+            word in self.source for word in ("ThreadPool", "to_thread", "executor", "asyncio.sleep")
+        )
 
     def load(self, names: Mapping[str, Any]) -> Any:
-        """Return the function. `names` has the effects, the steps and `app`."""
+        """Return the function. `names` has the effects, the steps, the handler `invoice` and `app`."""
         imports: list[Any] = [asyncio, time, copy_context, ThreadPoolExecutor, *ERRORS]
         module = {each.__name__: each for each in imports} | dict(names)
         exec(compile(self.source, "<program>", "exec"), module)
@@ -110,7 +112,8 @@ class _Generator:
             tasks = [self.gather, self.task_group, self.background, self.to_thread]
             kinds += tasks if place.is_async else [self.threads] * 3
         else:
-            kinds = [self.new_id, self.sleep, self.pause]
+            kinds = [self.new_id, self.sleep, self.pause, self.child]
+            kinds += [self.deadline] * place.is_async
             kinds += [self.effect] * 6 + [self.step] * 2
             kinds += [self.failure] * (5 if place.is_caught else self._random.random() < 0.3)
             kinds += [self.leave_loop] * place.is_in_loop
@@ -134,6 +137,14 @@ class _Generator:
 
     def new_id(self, place: _Place) -> Lines:
         return [place.call("label", "who", place.call("new_id", "who", 0))]
+
+    def child(self, place: _Place) -> Lines:
+        submit = place.call("invoice.submit", "who", f"id={place.call('new_id', 'who', 0)}")
+        return [f"child = {submit}", f"seen.append({place.call('child.result')})"]
+
+    def deadline(self, place: _Place) -> Lines:
+        """Set a timeout that never expires."""
+        return _under("async with asyncio.timeout(3600):", self._random.choice((self.effect, self.step))(place))
 
     def shared_call(self, place: _Place) -> Lines:
         """Make a call that other branches make too. Its result must not depend on which of them is first."""
@@ -186,9 +197,13 @@ class _Generator:
         """Define a branch, and return its name. It must not raise if that would cancel or abandon other branches."""
         name = f"part{next(self._numbers)}"
         body = self._block(replace(place, is_branch=True, is_in_loop=False), self._random.randint(1, 3))
+        setup = []
+        if place.is_async and self._random.random() < 0.2:
+            setup = [f"{name}_slots = asyncio.Semaphore({self._random.randint(1, 2)})"]
+            body = _under(f"async with {name}_slots:", body)
         if not may_raise:
             body = _under("try:", body) + _under(f"except {_CAUGHT}:", ["seen.append(-2)"])
-        return name, self._function(place, f"{name}(who)", ["seen = [0]", *body])
+        return name, setup + self._function(place, f"{name}(who)", ["seen = [0]", *body])
 
     def _branches(self, place: _Place, *, may_raise: bool) -> tuple[str, Lines]:
         """Define functions, and return the `for` clause that gives each `part` a number `n`. They may be the same one."""
@@ -224,4 +239,5 @@ class _Generator:
 
     def to_thread(self, place: _Place) -> Lines:
         name, lines = self._branch(replace(place, is_async=False), may_raise=True)
-        return [*lines, f'seen += await asyncio.to_thread({name}, f"{{who}}/{name}")']
+        start = self._random.choice(("asyncio.to_thread(", "asyncio.get_running_loop().run_in_executor(None, "))
+        return [*lines, f'seen += await {start}{name}, f"{{who}}/{name}")']

@@ -80,11 +80,17 @@ class Service:
         )
         logger = logging.Logger("handlers", logging.ERROR)  # noqa: LOG001 - not part of the hierarchy
         self._app = app = App(
-            batch.location, concurrency=len(batch.numbers) + 8, grace=0, wait_timeout=STALL_SECONDS, logger=logger
+            batch.location, concurrency=2 * len(batch.numbers) + 8, grace=0, wait_timeout=STALL_SECONDS, logger=logger
         )
         names: dict[str, Any] = {"app": app}
         for function in FUNCTIONS:
             names[function], names[f"{function}_async"] = self._declare(function)
+
+        @app.handler(retry=RETRY)
+        def invoice(who: str) -> Any:
+            return names["charge"](who, 1)
+
+        names["invoice"] = invoice
         handlers = {job: program.load(names) for job, program in self._programs.items()}
         threads = ThreadPoolExecutor(4 * len(batch.numbers))  # The default pool is too small for a whole batch.
 
