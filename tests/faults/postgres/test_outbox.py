@@ -114,7 +114,7 @@ import signal, sys, journal
 url, recipient, name = sys.argv[1:]
 app = journal.App(url)
 
-@app.effect(key=lambda what: what)
+@app.effect(once_per=lambda what: what)
 def send(what: str) -> None:
     with open(recipient, "a") as file:
         print(what, name, file=file)

@@ -29,7 +29,7 @@ fulfil = app.handler("orders", name="fulfil")(query)
 async def fulfil_async(order: int) -> int:
     return await sync_to_async(query)(order)
 
-@app.effect(key=lambda order: order)
+@app.effect(once_per=lambda order: order)
 def charge(order: int) -> int:
     raise TimeoutError
 
@@ -73,7 +73,7 @@ def run_sql(statement):
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else cursor.rowcount
 
-@app.effect(key=lambda order: order, idempotent=True, exclude=["fails"])
+@app.effect(once_per=lambda order: order, idempotent=True, exclude=["fails"])
 def pay(order: int, fails: str = "") -> int:
     def add():
         return run_sql(f"INSERT INTO payments VALUES ({order})") // (fails != "before the commit")

@@ -413,7 +413,7 @@ def test_async_client_in_send_parks_the_job(app: App, server: Server) -> None:
     app.recover()
 
     assert (job.info().reason, job.info().error) == (
-        "failed",
+        "error",
         "TypeError: http.send() needs an httpx.Client, not AsyncClient",
     )
 
