@@ -46,6 +46,12 @@ class Function:
                 raise TypeError(f"{error}; an effect can also name the argument in exclude=") from error
         return self._codecs[name]
 
+    def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        """Return the arguments of a call by name, including the defaults."""
+        bound = self.signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        return bound.arguments
+
     def load(self, name: str, data: bytes) -> Any:
         """Decode a stored argument with its current annotation."""
         return self.codec(name).load(data)
