@@ -819,3 +819,38 @@ def test_replay_misses_the_call_that_was_cancelled(service: Service) -> None:
     service.retry(accept_changes=True)
     fast_forward(service.app, service.clock)
     assert (service.job.info().status, service.sent) == ("cancelled", ["ann", "bob"])
+
+
+@pytest.mark.slow
+def test_branches_that_have_swapped_equal_calls(service: Service) -> None:
+    app, numbers = service.app, itertools.count(1)
+    by_speed = ["ann", "bob"]
+
+    @app.step
+    async def new_id() -> int:
+        return next(numbers)
+
+    @app.effect
+    async def mail(to: str, code: int) -> None:
+        service.sent.append((to, code))
+
+    async def invite(to: str) -> None:
+        await mail(to, await new_id())
+
+    @app.handler
+    async def work(_: int) -> None:
+        await asyncio.gather(*map(invite, by_speed))
+        await app.wait_for_async("go")
+
+    service.run(work)
+    sent = list(service.sent)
+    by_speed.reverse()
+    service.wake()
+    service.advises("diverged", "retry without accept_changes")
+
+    by_speed.reverse()
+    service.retry()
+    service.run(work)
+
+    assert service.job.info().status == "completed"
+    assert service.sent == sent

@@ -97,6 +97,11 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
         )
     else:
         problem = "before an equal call that was recorded; restore the code, or retry the job with accept_changes=True"
+    if not call.is_main:
+        problem += (
+            "; but if concurrent branches make equal calls, such as new_id(), they may have swapped them: "
+            "then retry without accept_changes, and pass each of those calls its item"
+        )
     error = RuntimeError(f"the replay calls {call.kind} {call.name!r} {problem}")
     return _stop(execution, error, Missing(closest, missing.is_certain), call, changed)
 
