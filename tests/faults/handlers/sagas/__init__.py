@@ -1,0 +1,1 @@
+"""Random sagas, which must undo exactly what they did."""
