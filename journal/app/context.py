@@ -147,9 +147,12 @@ class JobScope(msgspec.Struct):
             self.has_branches = True
             if task is not None:
                 self.tasks.add(task)
-        can_block = is_async or task is None
         return OpenCall(
-            is_main=is_main, is_async=is_async, can_block=can_block, started_at=self.session.ctx.monotonic()
+            is_main=is_main,
+            is_async=is_async,
+            can_block=is_async or task is None,
+            started_at=self.session.ctx.monotonic(),
+            handles_error=self.all_tasks.handles_error(task),
         )
 
     def _enter(self, build: JobBuild, open_call: OpenCall) -> Steps[Any]:

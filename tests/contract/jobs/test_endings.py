@@ -275,6 +275,37 @@ def test_job_that_is_cancelled_in_its_last_call_completes(shop: Shop) -> None:
     assert (status(job), shop.done) == (("completed", None), ["reserve", "transfer"])
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is_async: bool) -> None:
+    @shop.app.handler(on_cancel="raise", permanent=EffectFailedError)
+    def trip(_: int) -> None:
+        try:
+            shop.do("car")
+        except (EffectFailedError, Cancelled):
+            shop.do("undo hotel")
+            shop.do("undo flight")
+            raise
+
+    async def undo(part: str) -> None:
+        await shop.do_async(f"undo {part}")
+
+    @shop.app.handler(on_cancel="raise", permanent=EffectFailedError)
+    async def trip_async(_: int) -> None:
+        try:
+            await shop.do_async("car")
+        except* (EffectFailedError, Cancelled):
+            await undo("hotel")
+            async with asyncio.TaskGroup() as group:
+                group.create_task(undo("flight"))
+            raise
+
+    job = (trip_async if is_async else trip).submit(0, id="1")
+    shop.before = {"car": raising(KeyError("sold out")), "undo hotel": job.cancel}
+    shop.run()
+
+    assert (job.info().status, shop.done) == ("failed", ["undo hotel", "undo flight"])
+
+
 def test_effect_that_waits_for_a_retry_is_not_tried_again(shop: Shop) -> None:
     job = shop.declare_pay().submit(0, id="1")
     job.deliver("approval")

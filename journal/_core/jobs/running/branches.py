@@ -64,6 +64,7 @@ class OpenCall(Sleeper, kw_only=True):
         may_continue: Whether the thing that a blocked call waits for may have changed.
         is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
         is_cancelled: Whether the handler has cancelled the call.
+        handles_error: Whether the handler made the call while it was handling an exception.
     """
 
     is_main: bool
@@ -75,6 +76,7 @@ class OpenCall(Sleeper, kw_only=True):
     may_continue: bool = False
     is_protected: bool = False
     is_cancelled: bool = False
+    handles_error: bool = False
 
 
 class Missing(msgspec.Struct, frozen=True):
