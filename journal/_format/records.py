@@ -415,9 +415,10 @@ class CallRecord(Stored, frozen=True, tag=8):
         age: Nanoseconds from the start of the execution that first made the call, until the call.
         is_main: Whether the handler's own thread or task made the call.
         cancelled_after: If the handler cancelled the call and went on, the execution's age at that moment; otherwise 0.
+        expired_timeouts: The indexes of the timeouts around that call, from the outermost one, that had expired.
         is_skipped: Whether the job went on without the call, which had not happened. It then counts as new again.
-        outcome: For a pinned call, the highest position of an outcome that the handler had seen. For a direct call,
-            the position of an operator's result that did not fit the function's type.
+        outcome: For a pinned or cancelled call, the highest position of an outcome that the handler had seen. For a
+            direct call, the position of an operator's result that did not fit the function's type.
         has_given_up: Whether a step has failed permanently, or has used up its attempts.
         throttled_since: The time from which every attempt has raised `RetryAfter`, or 0.
         traceback: The traceback of the failed attempt that this record reports.
@@ -453,6 +454,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     age: int = 0
     is_main: bool = False
     cancelled_after: int = 0
+    expired_timeouts: tuple[int, ...] = ()
     is_skipped: bool = False
     outcome: int = 0
     has_given_up: bool = False

@@ -23,7 +23,7 @@ from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
-from journal.app.tasks import HandlerTasks
+from journal.app.tasks import HandlerTasks, enclosing_timeouts
 from journal.errors import Cancelled, Key
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -153,6 +153,7 @@ class JobScope(msgspec.Struct):
             can_block=is_async or task is None,
             started_at=self.session.ctx.monotonic(),
             handles_error=self.all_tasks.handles_error(task),
+            timeouts=enclosing_timeouts(),
         )
 
     def _enter(self, build: JobBuild, open_call: OpenCall) -> Steps[Any]:

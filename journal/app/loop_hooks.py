@@ -8,11 +8,11 @@ import math
 import threading
 from collections.abc import Callable
 from contextvars import copy_context
+from functools import partial
 from typing import Any, Final
 
-from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal.app.context import handler_tasks
-from journal.app.tasks import Task, Timer
+from journal.app.tasks import Task, Timer, enclosing_timeouts, timeouts
 
 _SLEEP_MODULE: Final = "asyncio.futures"
 """The module of the callback that ends an `asyncio.sleep`. Every other timer counts as a timeout."""
@@ -71,28 +71,26 @@ class _Hooks:
 
     def _start_timer(self, start: Callable[..., Any], time: float, callback: Any, args: Any, options: Any) -> Any:
         tasks = handler_tasks()
-        if tasks is None or tasks.holds_back is None or time == math.inf:
+        if tasks is None or tasks.on_timeout is None or time == math.inf:
             return start(time, callback, *args, **options)
         task, module = asyncio.current_task(self._loop), _module_of(callback)
         counts = tasks.is_application(module) or (task is not None and module.startswith(_TIMER_MODULES))
         if not counts or task in tasks.in_call:
             return start(time, callback, *args, **options)
-        timer = Timer(task)
+        timer = Timer(task, callback=partial((options.get("context") or copy_context()).copy().run, callback, *args))
         if module == _SLEEP_MODULE:
             timer.sleep_seconds = time
 
         def fire() -> None:
-            if timer.handle.cancelled():  # It was cancelled while it was held back.
-                return
-            if timer.sleep_seconds is None:
-                if tasks.holds_back and tasks.holds_back(timer):
-                    self._call_later(POLL_SECONDS, fire)
-                    return
-                tasks.timers.discard(timer)  # `asyncio.timeout` does not cancel a handle that has fired.
-            callback(*args)
+            if timer.sleep_seconds is None and tasks.on_timeout:
+                tasks.on_timeout(timer)
+            elif not timer.has_expired:
+                callback(*args)
 
         timer.handle = start(time, fire, **options)
         tasks.timers.add(timer)
+        if timer.sleep_seconds is None:
+            timeouts.set((*enclosing_timeouts(), timer))
         return timer.handle
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:

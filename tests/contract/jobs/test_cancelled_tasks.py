@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
@@ -297,3 +298,48 @@ def test_replay_raises_an_old_failure_after_the_result_that_the_handler_saw_firs
     job = trip.submit(1, id="a")
     site.run()
     assert (job.result(0), site.done) == (["hotel"], ["undo hotel"])
+
+
+def test_timeout_that_expired_expires_in_a_replay_that_has_time_left(site: Site, app: App) -> None:
+    ship, apologize = site.async_effect("ship"), site.async_effect("apologize")
+    seconds_left = iter([0.001, 3600])
+
+    @app.step
+    async def fraud_check() -> None:
+        await asyncio.Future()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        try:
+            async with asyncio.timeout(next(seconds_left)):
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(fraud_check(), 60)
+                await ship()
+        except TimeoutError:
+            await apologize()
+        await app.sleep_async("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["apologize"])
+
+
+def test_timeout_that_did_not_expire_does_not_expire_in_a_slow_replay(site: Site, app: App) -> None:
+    hotel, car, confirm, undo = map(site.async_effect, ["hotel", "car", "confirm", "undo"])
+    seconds_left = iter([3600, 0.001])
+
+    @app.handler
+    async def trip(order: int) -> None:
+        try:
+            async with asyncio.timeout(next(seconds_left)), asyncio.TaskGroup() as group:
+                group.create_task(hotel())
+                group.create_task(car())
+                time.sleep(0.002)  # noqa: ASYNC251 - other work keeps the loop busy
+            await confirm()
+        except TimeoutError:
+            await undo()
+        await app.sleep_async("survey", 60)
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (status(job), sorted(site.done)) == (COMPLETED, ["car", "confirm", "hotel"])

@@ -6,7 +6,8 @@ A *branch* is a task of the handler, or a thread with its context. Two rules app
   have happened. So does the job's completion. If another branch may still reach the missing effect, the new one waits.
 - **One order.** Recorded calls that are in progress together return one at a time, in the order of their outcomes in
   the log, so that a race keeps its winner. A failure follows the outcomes that the handler saw before it. A call never
-  waits for a recorded call that has not been reached and may depend on it.
+  waits for a recorded call that has not been reached and may depend on it. In an async handler, new outcomes and
+  expiring timeouts take turns too, so that the tasks react to each in the same way as they will in a replay.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ import bisect
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
 
 import msgspec
 
@@ -32,6 +33,8 @@ Rank = tuple[float, ...]
 
 UNRECORDED: Final[Rank] = (math.inf, math.inf)
 """The rank of a call that has no outcome yet. It starts after the recorded calls in progress have returned."""
+NEW_OUTCOME: Final[Rank] = (math.inf, 1)
+"""The rank of a call that has just got its outcome. Equal ranks keep their order, which is that of their commits."""
 QUIET_SECONDS: Final = 1.0
 """How long a branch may take between two calls before the execution counts as idle."""
 TIMER_SECONDS: Final = 5.0
@@ -52,6 +55,15 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True):
     limited_since: int = 0
 
 
+class Timeout(Protocol):
+    """An asyncio timeout of the handler."""
+
+    has_expired: bool
+
+    def expire(self) -> None:
+        """Let the timeout expire now, unless it is over."""
+
+
 class OpenCall(Sleeper, kw_only=True):
     """One call in progress, from the moment when the handler makes it until it returns there.
 
@@ -65,6 +77,7 @@ class OpenCall(Sleeper, kw_only=True):
         is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
         is_cancelled: Whether the handler has cancelled the call.
         handles_error: Whether the handler made the call while it was handling an exception.
+        timeouts: The timeouts around the call, from the outermost one.
     """
 
     is_main: bool
@@ -77,6 +90,7 @@ class OpenCall(Sleeper, kw_only=True):
     is_protected: bool = False
     is_cancelled: bool = False
     handles_error: bool = False
+    timeouts: Sequence[Timeout] = ()
 
 
 class Missing(msgspec.Struct, frozen=True):
@@ -212,7 +226,7 @@ class Replay:
 
         Unless the rank is `UNRECORDED`, all other calls then wait until this one has returned or calls `give_way`.
         """
-        if not open_call.can_block or (open_call.is_main and len(self.open_calls) == 1):
+        if not open_call.can_block or (open_call.is_main and len(self.open_calls) == 1 and not self._line):
             return
         with self._lock:
             if rank is UNRECORDED and not (self._line or self._returning or self.unreached):

@@ -20,6 +20,7 @@ from journal._core.jobs.limits.permits import Permit
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec, HandlerSpec
 from journal._core.jobs.running.branches import (
+    NEW_OUTCOME,
     QUIET_SECONDS,
     UNRECORDED,
     CallId,
@@ -175,7 +176,13 @@ class Execution:
                 # A task that the handler cancelled just before this call has only ended since.
                 notes = [note for note in current if note in notes or "cancelled_after" in note.fields]
                 yield from self.recorder.save_notes(open_call, notes)
-            return (yield from steps)
+            try:
+                result = yield from steps
+            except (Exception, Suspended):
+                yield from self._queue_outcome(open_call)
+                raise
+            yield from self._queue_outcome(open_call)
+            return result
         except STORAGE_ERRORS as error:
             return self.postpone(error)
         except (Suspended, errors.Cancelled) as signal:
@@ -185,6 +192,22 @@ class Execution:
             raise
         finally:
             self.running.discard(steps)
+
+    def _queue_outcome(self, open_call: OpenCall) -> Steps[None]:
+        """Before an async call returns a new outcome, let the tasks react to the earlier ones."""
+        call = open_call.call
+        if not open_call.is_async or call is None or call_id(call) in self.replay.outcomes or self.endings:
+            return
+        if row := self.history.calls.get(call_id(call)):
+            self.note_seen(row.position)
+        self.replay.give_way(open_call)
+        yield from self.replay.take_turn(open_call, NEW_OUTCOME)
+
+    def delay_timeout(self) -> Steps[None]:
+        """Wait until no call is about to return. A timeout then neither cuts a replay short nor falls between calls."""
+        turn = OpenCall(is_main=False, is_async=True, can_block=True, started_at=self.ctx.monotonic())
+        with contextlib.suppress(Suspended):
+            yield from self.replay.take_turn(turn, (math.inf, self.ctx.now()))
 
     def new_call(self, open_call: OpenCall, kind: CallKind, key: bytes, name: str, **fields: Any) -> CallRecord:
         """Return the record that a call gets if it has none yet."""
@@ -201,15 +224,32 @@ class Execution:
         """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
         open_call.call = call
         recorded = self.replay.reach(call_id(call))
-        if recorded is None or not recorded.cancelled_after or not open_call.is_async:
-            return
+        if recorded is not None and recorded.cancelled_after and open_call.is_async:
+            yield from self._withhold(open_call, recorded)
+
+    def _withhold(self, open_call: OpenCall, recorded: CallRecord) -> Steps[None]:
+        """Wait until the handler cancels a call again. The timeouts that had expired do so now, however fast this is."""
+        rank = self.replay.outcomes.get(call_id(recorded), (recorded.outcome, math.inf))
+        # The cancellation had to wait for an attempt, which then proved not to have happened.
+        was_refused = recorded.kind == "effect" and recorded.runs > 0 and not open_call.is_protected
+        open_call.is_protected |= was_refused
+        if recorded.expired_timeouts:
+            yield from self.replay.take_turn(open_call, rank)
+            for number, timeout in enumerate(open_call.timeouts):
+                if number in recorded.expired_timeouts:
+                    timeout.expire()
+            self.replay.give_way(open_call)
         deadline = open_call.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
         while not open_call.is_cancelled:
             self.check()
             if (seconds := deadline - self.ctx.monotonic()) <= 0:
-                yield from self.recorder.record(call, cancelled_after=0)
+                yield from self.recorder.record(recorded, cancelled_after=0)
                 return
             yield Block(open_call, seconds)
+        if was_refused:
+            yield from self.replay.take_turn(open_call, rank)
+            open_call.is_protected, open_call.call = False, None
+            raise Suspended  # The caller gets its cancellation instead.
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Wait for the calls in progress whose outcomes were recorded before that of `call`.
@@ -254,7 +294,11 @@ class Execution:
         # If the call had an outcome, only this replay was slow. That must not overwrite what the job first saw.
         if call is None or call_id(call) in self.replay.outcomes:
             return
-        fields: dict[str, Any] = {"cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1}
+        fields: dict[str, Any] = {
+            "cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1,
+            "expired_timeouts": tuple(number for number, each in enumerate(open_call.timeouts) if each.has_expired),
+            "outcome": self.last_seen,
+        }
         if call.kind == "wait":
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
         if open_call.is_protected and (failure := self.recorder.notes.get(call_id(call))):
