@@ -104,7 +104,10 @@ class StepCall:
     def check_request(self, row: Row[StepRecord]) -> None:
         """Raise `EffectConflictError` if the result was recorded for other arguments."""
         if self._request is not None and row.record.request not in (None, self._request):
-            problem = "the step was recorded with different arguments; use another key, or exclude="
+            problem = (
+                "the step was recorded with different arguments; pass those, or use another key "
+                "(adding exclude= helps only with new keys)"
+            )
             raise EffectConflictError(self.key, problem)
 
     def value(self, row: Row[StepRecord]) -> Any:

@@ -428,35 +428,23 @@ def test_task_is_in_asyncio_sleep(service: Service, end: str, remedy: str) -> No
 # conflict
 
 
-def test_key_was_used_with_other_arguments(service: Service) -> None:
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_key_was_used_with_other_arguments(service: Service, kind: str) -> None:
     def release(once_per: Any) -> None:
-        app, mail = service.release(), service.mail(once_per=once_per)
-        service.run(app.handler(name="work")(lambda _: mail("ann", "!")))
-
-    service.mail(once_per=lambda to: to)("ann")
-    release(lambda to: to)
-    service.advises("conflict", "use another key")
-    release(lambda to, text: (to, text))
-    service.retry()
-    service.completes("ann", "ann!")
-
-
-@pytest.mark.parametrize("remedy", [{"once_per": lambda to, text: (to, text)}, {"exclude": ["text"]}])
-def test_key_of_a_step_was_used_with_other_arguments(service: Service, remedy: Any) -> None:
-    def release(**options: Any) -> None:
         app = service.release()
 
-        @app.step(**{"once_per": lambda to: to, **options})
-        def draft(to: str, text: str) -> str:
-            return to + text
+        @getattr(app, kind)(once_per=once_per)
+        def mail(to: str, text: str) -> None:
+            service.sent.append(text)
 
-        service.run(app.handler(name="work")(lambda _: [draft("ann", "!"), draft("ann", "?")]))
+        service.run(app.handler(name="work")(lambda _: [mail("ann", "hello"), mail("ann", "bye")]))
 
-    release()
-    service.advises("conflict", "use another key, or exclude=")
-    release(**remedy)
+    release(lambda to: to)
+    service.advises("conflict", "use another key")
+    service.advises("conflict", "the job's earlier calls have to keep their keys")
+    release(lambda to, text: to if text == "hello" else (to, text))
     service.retry()
-    service.completes()
+    service.completes("hello", "bye")
 
 
 def test_open_effect_has_another_guarantee(service: Service) -> None:

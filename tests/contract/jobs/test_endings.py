@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import contextvars
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,6 +26,7 @@ from journal import (
 from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash, status
+from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "asked"}
 
@@ -261,6 +264,25 @@ def test_job_that_never_started_is_cancelled_at_once(shop: Shop) -> None:
 def test_running_effect_finishes_before_the_cleanup(shop: Shop) -> None:
     job = shop.declare_pay().submit(0, id="1")
     shop.before["reserve"] = lambda: Admin(shop.app.journal).cancel("pay", "1", **BY)
+    shop.run()
+
+    assert (status(job), shop.done) == (("cancelled", "asked"), CLEANED_UP)
+
+
+@pytest.mark.slow
+def test_job_that_a_worker_is_running_is_cancelled_by_another_process(shop: Shop) -> None:
+    job = shop.declare_pay().submit(0, id="1")
+    has_started, may_go_on = threading.Event(), threading.Event()
+    shop.before["reserve"] = lambda: (has_started.set(), may_go_on.wait())
+
+    with shop.app.worker():
+        has_started.wait()
+        command = [sys.executable, "-m", "journal", "cancel", str(shop.path), "1", "--children", "--reason", "asked"]
+        try:
+            subprocess.run(command, check=True, capture_output=True)
+        finally:
+            may_go_on.set()
+        wait_until(lambda: status(job) == ("waiting", "sleep"))
     shop.run()
 
     assert (status(job), shop.done) == (("cancelled", "asked"), CLEANED_UP)

@@ -40,10 +40,11 @@ _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
 _CATCH: Final = "; that is final, so catch this error in the handler or list it as permanent="
 _ADVICE: Final[dict[type[BaseException], str]] = {
     errors.EffectFailedError: f"{_CATCH}; to run an effect again, resolve it as NotPerformed",
+    errors.EffectConflictError: "; the job's earlier calls have to keep their keys",
     errors.JobFailedError: _CATCH,
     errors.JobCancelledError: _CATCH,
 }
-"""For the errors whose own text has no advice, and which a retry would only raise again."""
+"""What a job needs to know beyond the text of an error."""
 _NEVER_PERMANENT: Final = (
     errors.EffectConflictError,
     errors.EffectInFlightError,
