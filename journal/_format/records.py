@@ -411,6 +411,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         resend: The position of the effect's event that an operator resolved with `resend`, or 0.
         digests: The name and fingerprint of each compared argument that is not in `arguments`.
         uncertain_uses: How many calls with this key, from the first, have shown the handler an uncertain outcome.
+        hidden_uses: How many calls with this key, from the first, have had their outcome hidden from the handler.
         first: The position of the call's first record; 0 in that record.
         age: Nanoseconds from the start of the execution that first made the call, until the call.
         is_main: Whether the handler's own thread or task made the call.
@@ -450,6 +451,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     resend: int = 0
     digests: tuple[tuple[str, bytes], ...] = ()
     uncertain_uses: int = 0
+    hidden_uses: int = 0
     first: int = 0
     age: int = 0
     is_main: bool = False

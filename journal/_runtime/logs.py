@@ -17,6 +17,7 @@ from journal._format.records import (
     ACCEPTED,
     INTENT,
     AppRecord,
+    CallRecord,
     CompactionRecord,
     EffectEntry,
     JobRecord,
@@ -83,6 +84,8 @@ class EventLog:
                 if type(record) is EffectEntry and record.phase is not INTENT and record.phase is not ACCEPTED:
                     break
                 if type(record) in (JobRecord, MessageRecord) and getattr(record, "error", None):
+                    break
+                if type(record) is CallRecord and record.hidden_uses:
                     break
             else:
                 return

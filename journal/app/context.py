@@ -21,6 +21,7 @@ from journal._core.requests import Steps, Suspended
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
+from journal.app.discards import current_branch
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks, enclosing_timeouts
@@ -163,6 +164,8 @@ class JobScope(msgspec.Struct):
                 job = execution.job
                 self.session.handle.log.emit("warning", "call_dropped", handler=job.handler, op_id=job.op_id)
             raise self._suspension()
+        if not open_call.is_main and (branch := current_branch(current_task())):
+            branch.note_call(execution, open_call)
         steps = execution.enter(open_call, build(execution, open_call))
         execution.replay.start(open_call)
         return steps

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from journal.app.context import handler_tasks
+from journal.app.discards import Branch, BranchTask, current_branch
 from journal.app.tasks import Task, Timer, enclosing_timeouts, timeouts
 
 _SLEEP_MODULE: Final = "asyncio.futures"
@@ -44,9 +45,11 @@ def install(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
-    task = asyncio.Task(coroutine, loop=loop, **options)
-    if tasks := handler_tasks():
-        tasks.add(task)
+    tasks = handler_tasks()
+    if tasks is None:
+        return asyncio.Task(coroutine, loop=loop, **options)
+    task = BranchTask(coroutine, parent=current_branch(asyncio.current_task(loop)), loop=loop, **options)
+    tasks.add(task)
     return task
 
 
@@ -98,10 +101,11 @@ class _Hooks:
         if tasks is None:
             return self._run_in_executor(executor, func, *args)
         context, has_started = copy_context(), threading.Event()
+        branch = Branch(current_branch(asyncio.current_task(self._loop)))
 
         def run_in_job() -> Any:
             has_started.set()
-            return context.run(func, *args)
+            return context.run(branch.run, func, *args)
 
         is_thread_pool = executor is None or isinstance(executor, concurrent.futures.ThreadPoolExecutor)
         if is_thread_pool and not isinstance(executor, _INTERPRETER_POOL):
@@ -111,6 +115,7 @@ class _Hooks:
             future = self._run_in_executor(executor, func, *args)
         tasks.threads[future] = has_started
         future.add_done_callback(tasks.threads.pop)
+        future.add_done_callback(branch.note_done)
         return future
 
 

@@ -42,6 +42,7 @@ JOB_EVENTS: Final = {
 APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
     ("durability/job", "expired"): ("info", "job_expired"),
     ("durability/call", None): ("info", "call_recorded"),
+    ("durability/call", "hidden"): ("warning", "result_hidden"),
     ("durability/event", None): ("info", "event_delivered"),
     ("durability/event", "expired"): ("info", "wait_expired"),
     ("durability/event", "rejected"): ("warning", "event_rejected"),
@@ -168,6 +169,10 @@ def _call_fields(call: records.CallRecord) -> dict[str, Any]:
     fields = _job_identity(call.job) | {call.kind: call.name, "due_at": call.due_at or None}
     if call.kind != "watch":
         fields["key"] = decode_key(call.key)
+    if call.hidden_uses:
+        fields.update(
+            outcome="hidden", reason="a timeout around gather() or to_thread() hid the result from the handler"
+        )
     return fields
 
 

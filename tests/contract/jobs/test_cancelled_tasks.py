@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
@@ -10,7 +11,10 @@ import anyio
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed
+from journal.ui import timeline
 from tests.support.service import COMPLETED, Site, status
+from tests.support.stubs import Stub
+from tests.support.threads import TIMEOUT_SECONDS
 
 
 class Deadline:
@@ -343,3 +347,135 @@ def test_timeout_that_did_not_expire_does_not_expire_in_a_slow_replay(site: Site
     job = trip.submit(1, id="a")
     site.run()
     assert (status(job), sorted(site.done)) == (COMPLETED, ["car", "confirm", "hotel"])
+
+
+def test_retry_after_a_timeout_around_gather_repeats_no_effect(
+    site: Site, app: App, deadline: Deadline, transfer: Any
+) -> None:
+    mail, complain = site.async_effect("mail"), site.async_effect("complain")
+
+    @app.handler
+    async def pay(order: int) -> Any:
+        try:
+            async with deadline.asyncio():
+                await asyncio.gather(mail(), transfer())
+        except TimeoutError:
+            await complain()
+        answers = await asyncio.gather(mail(), transfer())
+        await mail()  # The handler has seen the result by now, so this is a new call.
+        await app.sleep_async("survey", 60)
+        return answers
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert job.result(0) == [None, "paid"]
+    assert sorted(site.done) == ["complain", "mail", "mail", "transfer"]
+    assert sorted(line.values["effect"] for line in site.logger.named("result_hidden")) == ["mail", "transfer"]
+
+
+@pytest.mark.parametrize("retries", [True, False])
+def test_timeout_around_a_thread_is_replayed_and_repeats_no_effect(site: Site, app: App, retries: bool) -> None:
+    complain = site.async_effect("complain")
+    requested, expired = threading.Event(), threading.Event()
+
+    @app.effect
+    def transfer() -> str:
+        requested.set()
+        assert expired.wait(TIMEOUT_SECONDS)
+        site.done.append("transfer")
+        return "paid"
+
+    @app.handler
+    async def pay(order: int) -> str:
+        thread = asyncio.ensure_future(asyncio.to_thread(transfer))
+        await asyncio.to_thread(requested.wait, TIMEOUT_SECONDS)
+        try:
+            answer = await asyncio.wait_for(thread, 0.02)
+        except TimeoutError:
+            await complain()
+            expired.set()
+            answer = await asyncio.to_thread(transfer) if retries else "unknown"
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == ("paid" if retries else "unknown", ["complain", "transfer"])
+    assert site.logger.only("result_hidden").level == "warning"
+
+
+def test_thread_that_runs_on_after_its_timeout_makes_its_equal_calls(site: Site, app: App) -> None:
+    requested, expired, ended = threading.Event(), threading.Event(), threading.Event()
+
+    @app.effect
+    def ping() -> None:
+        requested.set()
+        assert expired.wait(TIMEOUT_SECONDS)
+        site.done.append("ping")
+
+    def ping_twice() -> None:
+        ping()
+        ping()
+        ended.set()
+
+    @app.handler
+    async def watch(order: int) -> None:
+        thread = asyncio.ensure_future(asyncio.to_thread(ping_twice))
+        await asyncio.to_thread(requested.wait, TIMEOUT_SECONDS)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(thread, 0)
+        expired.set()
+        await asyncio.to_thread(ended.wait, TIMEOUT_SECONDS)
+
+    job = watch.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done, len(site.logger.named("result_hidden"))) == (COMPLETED, ["ping", "ping"], 2)
+
+
+def test_replay_that_does_not_time_out_still_repeats_no_hidden_effect(
+    site: Site, app: App, deadline: Deadline, transfer: Any, impatient: None
+) -> None:
+    limit = Stub(deadline.asyncio, contextlib.nullcontext)
+
+    @app.handler
+    async def pay(order: int) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with limit():
+                await asyncio.gather(transfer())
+        await transfer()
+        await app.sleep_async("survey", 60)
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["transfer"])
+
+
+def test_cancelling_a_finished_task_hides_nothing(site: Site, app: App) -> None:
+    mail = site.async_effect("mail")
+
+    @app.handler
+    async def greet(order: int) -> None:
+        task = asyncio.create_task(mail())
+        await asyncio.gather(task)
+        task.cancel()
+        await mail()
+
+    greet.submit(1, id="a")
+    site.run()
+    assert (site.done, site.logger.named("result_hidden")) == (["mail", "mail"], [])
+
+
+def test_hidden_result_is_in_the_history_of_a_job_that_makes_no_further_call(
+    site: Site, app: App, deadline: Deadline, transfer: Any
+) -> None:
+    @app.handler
+    async def pay(order: int) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with deadline.asyncio():
+                await asyncio.gather(transfer())
+
+    pay.submit(1, id="a")
+    site.run()
+    (hidden,) = [event for event in timeline.events(site.admin.job("pay", "a").timeline) if "hidden" in event.title]
+    assert hidden.subject == "transfer"
+    assert "gather()" in hidden.fields["reason"]

@@ -69,7 +69,8 @@ class EffectInJob(AppCall):
         execution, record = self._execution, self._record
         earlier_uses = execution.count_use(call_id(record))
         has_outcome = call_id(record) in execution.replay.outcomes
-        self._open_call.is_protected = has_outcome or execution.history.may_have_happened(record)
+        self._open_call.use = earlier_uses + 1
+        self._open_call.is_protected = has_outcome or earlier_uses > 0 or execution.history.may_have_happened(record)
         yield from execution.reach(self._open_call, record)
         yield from check_call(execution, self._open_call, self.spec, record, self._identity)
         yield from execution.take_turn(self._open_call, record)

@@ -224,23 +224,29 @@ class Execution:
         """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
         open_call.call = call
         recorded = self.replay.reach(call_id(call))
-        if recorded is not None and recorded.cancelled_after and open_call.is_async:
+        if open_call.is_hidden:
+            self.hide(open_call)
+        if (known := self.history.record_of(call)) and 0 < open_call.use <= known.hidden_uses:
+            recorded = known
+        if recorded is not None and recorded.cancelled_after and open_call.can_block:
             yield from self._withhold(open_call, recorded)
 
     def _withhold(self, open_call: OpenCall, recorded: CallRecord) -> Steps[None]:
         """Wait until the handler cancels a call again. The timeouts that had expired do so now, however fast this is."""
         rank = self.replay.outcomes.get(call_id(recorded), (recorded.outcome, math.inf))
         # The cancellation had to wait for an attempt, which then proved not to have happened.
-        was_refused = recorded.kind == "effect" and recorded.runs > 0 and not open_call.is_protected
+        was_refused = (
+            open_call.is_async and recorded.kind == "effect" and recorded.runs > 0 and not open_call.is_protected
+        )
         open_call.is_protected |= was_refused
-        if recorded.expired_timeouts:
+        if recorded.expired_timeouts and open_call.is_async:  # A thread must leave them to the event loop.
             yield from self.replay.take_turn(open_call, rank)
             for number, timeout in enumerate(open_call.timeouts):
                 if number in recorded.expired_timeouts:
                     timeout.expire()
             self.replay.give_way(open_call)
         deadline = open_call.started_at + recorded.cancelled_after / 1e9 + QUIET_SECONDS
-        while not open_call.is_cancelled:
+        while not (open_call.is_cancelled or open_call.is_hidden):
             self.check()
             if (seconds := deadline - self.ctx.monotonic()) <= 0:
                 yield from self.recorder.record(recorded, cancelled_after=0)
@@ -301,9 +307,26 @@ class Execution:
         }
         if call.kind == "wait":
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
-        if open_call.is_protected and (failure := self.recorder.notes.get(call_id(call))):
-            fields |= failure.fields
-        self.recorder.notes[call_id(call)] = Update(replace(call, is_skipped=call.kind == "effect"), fields)
+        if not open_call.is_protected:  # Nor did it see a failure.
+            self.recorder.notes.pop(call_id(call), None)
+        self.recorder.note(replace(call, is_skipped=call.kind == "effect"), fields)
+
+    def hide(self, open_call: OpenCall) -> None:
+        """Note that a call's outcome will not reach the handler. The next equal call of an effect is the same call."""
+        open_call.is_hidden = True
+        open_call.wake()
+        call = open_call.call
+        if call is None or call.kind not in ("effect", "step"):  # If it has yet to start, `reach` calls this again.
+            return
+        is_running = open_call in self.replay.open_calls
+        if is_running:
+            self.note_cancelled(open_call)
+        if call.kind == "step" or not (is_running or open_call.is_protected):
+            return
+        if open_call.use == self.uses[call_id(call)]:
+            self.matcher.repeat(call)
+        if open_call.use > (self.history.record_of(call) or call).hidden_uses:
+            self.recorder.note(replace(call, is_skipped=True), {"hidden_uses": open_call.use})
 
     @contextlib.contextmanager
     def overdue_after(self, seconds: float) -> Iterator[None]:

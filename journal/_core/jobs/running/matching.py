@@ -67,6 +67,8 @@ class Matcher:
         self._counts: Counter[tuple[str, str]] = Counter()
         self._given: dict[Key, Identity] = {}
         self._repeats: dict[tuple[str, str], deque[Key]] = defaultdict(deque)
+        # The repeats that earlier executions were owed for hidden results, until this one hides those too.
+        self._hidden: dict[tuple[str, str], deque[Key]] = defaultdict(deque)
         self._unmatched: dict[str, dict[bytes, CallRecord]] = defaultdict(dict)
         self._indexes: dict[str, _Index] = {}
 
@@ -86,18 +88,23 @@ class Matcher:
             if has_result and is_expected:
                 replay.expected[call.name][call_id(call)] = call
 
-    def key_for(self, identity: Identity) -> Key:
-        """Return the key of a call that the handler has just made."""
+    def key_for(self, identity: Identity, *, may_repeat: bool) -> Key:
+        """Return the key of a call that the handler has just made. A thread never repeats its own hidden call."""
         compared = identity.values | {name: digest.hex() for name, digest in identity.digests.items()}
         identity.digest = self._fingerprint(compared)[:_DIGEST_BYTES].hex()
         equals = (identity.name, identity.digest)
         with self._lock:
             self.first_calls.setdefault(equals, identity)
-            if repeats := self._repeats.get(equals):
+            if may_repeat and (repeats := self._repeats.get(equals)):
                 return repeats.popleft()
             key = self._next_key(equals)
             if unmatched := self._unmatched.get(identity.name):
                 key = self._match(identity, key, unmatched)
+            if row := self._history.calls.get(("effect", encode_key(key))):
+                self._hidden[equals].extend([key] * row.record.hidden_uses)
+            elif hidden := self._hidden.get(equals):  # The replay is slower or faster, but must not send it again.
+                self._counts[equals] -= 1
+                return hidden.popleft()
             self._given[key] = identity
             return key
 
@@ -105,8 +112,12 @@ class Matcher:
         """Make the next equal call the same call, because the handler has not learned whether this one happened."""
         key = decode_key(call.key)
         with self._lock:
-            if identity := self._given.get(key):  # With `once_per`, equal calls have the same key anyway.
-                self._repeats[identity.name, identity.digest].append(key)
+            identity = self._given.get(key)  # With `once_per`, equal calls have the same key anyway.
+            if identity is None or key in self._repeats[identity.name, identity.digest]:
+                return
+            self._repeats[identity.name, identity.digest].append(key)
+            if key in (hidden := self._hidden[identity.name, identity.digest]):
+                hidden.remove(key)
 
     def _next_key(self, equals: tuple[str, str]) -> Key:
         while True:

@@ -258,7 +258,8 @@ def conclude(
     `failure` is the permanent exception that the handler has raised instead, if any. Even with `on_diverged="continue"`,
     it ends only a job that has reached its effects, so that a bad release cannot end old jobs.
 
-    With `saves_notes`, a replay will see the failures and cancellations that the handler has seen.
+    With `saves_notes`, a replay will see the failures and cancellations that the handler has seen. Hidden results
+    are always recorded.
     """
     execution.has_returned = True
     action = "complete the job"
@@ -270,8 +271,8 @@ def conclude(
             yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
         ):
             raise diverge(execution, action, missing)
-    if saves_notes:
-        yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.values()))
+    notes = [note for note in execution.recorder.notes.copy().values() if saves_notes or "hidden_uses" in note.fields]
+    yield from execution.recorder.save_notes(open_call, notes)
 
 
 def _patience(execution: Execution) -> float:

@@ -145,6 +145,7 @@ class JobRecorder(Recorder):
         self._history = history
         self._check_claim = check_claim
         self._before_write = before_write
+        self._lock = app.new_lock()
         self._saving: dict[str, OpenCall] = {}
 
     def remember(self, row: Row[CallRecord]) -> None:
@@ -168,7 +169,14 @@ class JobRecorder(Recorder):
     def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
         """Make replays see the same failed or uncertain outcome, if the handler goes on to another call."""
         fields |= {"seen_outcome": seen_outcome, "error": error, "outcome": outcome}
-        self.notes[call_id(call)] = Update(call, fields)
+        self.note(call, fields)
+
+    def note(self, call: CallRecord, fields: dict[str, Any]) -> None:
+        """Add fields to the note about a call."""
+        with self._lock:
+            if earlier := self.notes.get(call_id(call)):
+                fields = earlier.fields | fields
+            self.notes[call_id(call)] = Update(call, fields)
 
     def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
         """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
@@ -200,8 +208,10 @@ class JobRecorder(Recorder):
                 continue
             try:
                 yield from self.record_all(unsaved)
-                for note in unsaved:
-                    self.notes.pop(call_id(note.call), None)
+                with self._lock:
+                    for note in unsaved:
+                        if self.notes.get(call_id(note.call)) is note:
+                            del self.notes[call_id(note.call)]
             finally:
                 self._saving.clear()
 
