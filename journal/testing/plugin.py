@@ -48,7 +48,7 @@ def isolate_app() -> Iterator[Callable[..., ManualClock]]:
     arguments replace options of the `App`. `concurrency` defaults to 1, so that `App.recover` runs plain handlers in
     the test's thread.
 
-    Each handler is run a second time before its job completes, as if after a crash. If that run takes another path, the
+    Each handler is run a second time before its job ends, as if after a crash. If that run takes another path, the
     job is parked, so that the test finds the mistake. Code outside effects and steps therefore runs twice. Pass
     `replay=False` to turn this off.
     """

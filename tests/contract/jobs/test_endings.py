@@ -6,6 +6,7 @@ import contextvars
 import subprocess
 import sys
 import threading
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -580,6 +581,33 @@ def test_one_thread_gets_cancelled_and_not_before_the_effect_of_another_is_certa
     Admin(app.journal).resolve(record.key, Accepted(None), expected_position=record.position, **BY)
     shop.run()
     assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+@pytest.mark.parametrize("is_random", [False, True])
+@pytest.mark.parametrize("end", ["failed", "cancelled"])
+def test_isolated_app_replays_a_job_before_it_ends(isolate_app: Any, end: str, is_random: bool) -> None:
+    app, errors = App(":memory:"), []
+    app.on_error(lambda error, job: errors.append(error))
+
+    @app.effect
+    def release(token: str) -> None:
+        pass
+
+    @app.handler(permanent=ValueError, on_cancel="raise")
+    def pay(_: int) -> None:
+        try:
+            app.wait_for("refusal")
+            raise ValueError
+        finally:
+            release(str(uuid.uuid4()) if is_random else "fixed")
+
+    isolate_app(app)
+    job = pay.submit(0, id="1")
+    app.recover()
+    job.deliver("refusal") if end == "failed" else job.cancel()
+    app.recover()
+
+    assert (job.info().status, len(errors)) == ("parked" if is_random else end, int(end == "failed"))
 
 
 def test_erasure_removes_the_reason_of_a_cancellation(shop: Shop) -> None:
