@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 import threading
 from collections.abc import Callable
+from types import FrameType
 from typing import Any
 
 from journal._core.jobs.running.branches import OpenCall
@@ -69,13 +71,20 @@ class BranchTask(asyncio.Task[Any]):
     def cancel(self, msg: Any = None) -> bool:
         """Cancel the task. A cancelled `gather` calls this even for its finished tasks, and drops all their results."""
         is_running = super().cancel(msg)
-        caller = getattr(inspect.currentframe(), "f_back", None)
-        if caller is not None and caller.f_code.co_qualname == "_GatheringFuture.cancel":
+        if _drops_result(getattr(inspect.currentframe(), "f_back", None)):
             if is_running:
                 self.branch.discard_deferred()
             elif not self.cancelled():
                 self.branch.discard()
         return is_running
+
+
+def _drops_result(canceller: FrameType | None) -> bool:
+    """Return whether the function that cancels a task ignores its result. asyncio has no other way to tell."""
+    name = canceller and canceller.f_code.co_qualname
+    if name == "_cancel_and_wait":  # In Python 3.11, `wait_for` does so if it is cancelled itself.
+        return isinstance(sys.exception(), asyncio.CancelledError)
+    return name == "_GatheringFuture.cancel"
 
 
 _thread = threading.local()

@@ -1,5 +1,6 @@
 """Handling an incident from the command line."""
 
+import asyncio
 import contextlib
 import json
 import re
@@ -275,3 +276,27 @@ def test_commands_explain_that_a_job_has_expired(tmp_path: Path, job_id: str) ->
 
     assert [result.exit_code for result in results] == [1, 2]
     assert all("deleted after the retention period" in result.output for result in results)
+
+
+def test_show_has_a_result_that_a_timeout_hid(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    limits: list[asyncio.Timeout] = []
+    with contextlib.closing(journal.App(tmp_path / "shop.journal")) as shop:
+
+        @shop.effect
+        async def transfer() -> None:
+            limits[0].reschedule(0)
+            while not limits[0].expired():  # noqa: ASYNC110 - a timeout has no event
+                await asyncio.sleep(0)
+
+        @shop.handler
+        async def pay(order: int) -> None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None) as limit:
+                    limits.append(limit)
+                    await asyncio.gather(transfer())
+
+        pay.submit(1, id="a")
+        shop.recover()
+
+    assert [message.split()[0] for message in caplog.messages] == ["result_hidden"]
+    assert "hid the result" in CliRunner().invoke(app, ["show", str(tmp_path / "shop.journal"), "a"]).output

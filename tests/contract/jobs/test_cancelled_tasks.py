@@ -479,3 +479,21 @@ def test_hidden_result_is_in_the_history_of_a_job_that_makes_no_further_call(
     (hidden,) = [event for event in timeline.events(site.admin.job("pay", "a").timeline) if "hidden" in event.title]
     assert hidden.subject == "transfer"
     assert "gather()" in hidden.fields["reason"]
+
+
+def test_retry_after_a_timeout_around_wait_for_repeats_no_effect(
+    site: Site, app: App, deadline: Deadline, transfer: Any
+) -> None:
+    @app.handler
+    async def pay(order: int) -> Any:
+        try:
+            async with deadline.asyncio():
+                answer = await asyncio.wait_for(transfer(), 60)
+        except TimeoutError:  # Only in Python 3.11
+            answer = await transfer()
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == ("paid", ["transfer"])
