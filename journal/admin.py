@@ -226,7 +226,7 @@ class Admin:
         This is `Job.retry` for a job that you know by its handler's name and its ID. `actor` is your name and `reason`
         your explanation; both are stored.
 
-        Pass `accept_changes=True` to let a job whose replay took another path continue on the new path. To act only if
+        `Job.retry` describes `accept_changes`, which lets a job that is parked as `diverged` continue. To act only if
         the job is unchanged since you read it, pass its `JobInfo.position` as `expected_position`.
         """
         steps = actions.retry(
@@ -282,10 +282,9 @@ class Admin:
         interrupted, repeat it with the same preview. If jobs wait for each other in a circle, cancelling one can let
         another start. That job has then changed, and needs a new preview.
 
-        `actor` is your name and `reason` your explanation; both are stored. With `accept_changes=True`, a retried job
-        whose replay took another path continues on the new path. With `force=True`, a cancelled job does not clean up.
-        Without it, a job that is cleaning up already is skipped.
-        `progress` is called with the number of jobs done so far.
+        `actor` is your name and `reason` your explanation; both are stored. `accept_changes` applies to each retried
+        job, as in `Job.retry`. With `force=True`, a cancelled job does not clean up. Without it, a job that is cleaning
+        up already is skipped. `progress` is called with the number of jobs done so far.
         """
         if not isinstance(preview, Preview):
             raise TypeError(f"preview must be the result of Admin.preview(), not {preview!r}")

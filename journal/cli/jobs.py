@@ -111,7 +111,14 @@ def retry(
     *,
     reason: actions.OptionalReason = None,
     accept_changes: Annotated[
-        bool, typer.Option("--accept-changes", help="Let a diverged job go on without its recorded effects.")
+        bool,
+        typer.Option(
+            "--accept-changes",
+            help="Let a diverged job go on. A call with a changed argument counts as the recorded one, and does not run.",
+        ),
+    ] = False,
+    as_new: Annotated[
+        bool, typer.Option("--as-new", help="Act like `--accept-changes`, but also run a call with a changed argument.")
     ] = False,
     every: _Every = False,
     dry_run: _DryRun = False,
@@ -132,11 +139,14 @@ def retry(
     Exits with 1 if the job is not parked, or if some jobs were skipped because they changed.
     """
     _check_target(job_id, every, dry_run, prefix, labels, error, group, parent)
+    accepted: bool | Literal["as-new"] = accept_changes
+    if as_new:
+        accepted = "as-new"
     with actions.open_admin(path, log, readonly=dry_run) as admin:
         if job_id is None:
             filters = _filters(admin, labels, parent, handler=handler, prefix=prefix, error=error, group=group)
             preview = _preview(admin, "retry", filters, position)
-            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, accept_changes=accept_changes)
+            _apply(admin, preview, actor, reason, dry_run=dry_run, as_json=as_json, accept_changes=accepted)
             return
         job = _find(admin, job_id, handler)
         applied = admin.retry(
@@ -144,7 +154,7 @@ def retry(
             job.id,
             actor=actor,
             reason=actions.require_reason(reason),
-            accept_changes=accept_changes,
+            accept_changes=accepted,
             expected_position=position,
         )
         _report(admin, job, None if applied else "only a parked job can be retried", as_json)

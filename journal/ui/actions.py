@@ -13,6 +13,8 @@ from journal.ui import fields
 from journal.ui.fields import Fields
 from journal.ui.rendering import build_url
 
+_RETRIES: Final[dict[str, Any]] = {"retry": False, "accept-changes": True, "as-new": "as-new"}
+"""The value of `accept_changes` for each way to retry a job."""
 STALE: Final = "This page is out of date, so nothing was changed. Reload it and check again."
 
 
@@ -40,11 +42,11 @@ class Submitted(msgspec.Struct, frozen=True):
 
 def change_job(sent: Submitted) -> str:
     """Retry or cancel a job. Like each action, return the path and the query of the next page."""
-    action = sent.choice("retry", "accept-changes", "cancel", "cancel-all", "force")
+    action = sent.choice(*_RETRIES, "cancel", "cancel-all", "force")
     job = {"handler": fields.required(sent.query, "handler"), "id": fields.required(sent.query, "id")}
     options = job | sent.by | {"expected_position": sent.position}
-    if action in ("retry", "accept-changes"):
-        _require(sent.admin.retry(accept_changes=action == "accept-changes", **options))
+    if action in _RETRIES:
+        _require(sent.admin.retry(accept_changes=_RETRIES[action], **options))
     else:
         _require(sent.admin.cancel(children=action == "cancel-all", force=action == "force", **options))
     return build_url("/job", job | {"done": action})

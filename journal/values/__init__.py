@@ -370,7 +370,7 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
             - `conflict`: a key was reused with other arguments, or the job waits for itself.
             - `invalid-operation`: the submitted value does not fit its type, or a function such as `labels` raised.
             - `code-changed`: an effect or step is no longer declared as before, or a stored result does not fit.
-            - `diverged`: a replay took another path.
+            - `diverged`: a replay took another path, or passed other arguments.
 
             A waiting job's reason names what it waits for:
 

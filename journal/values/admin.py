@@ -216,6 +216,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         missing_call: If a replay took another path, the earlier call that the replay skipped. Otherwise `None`.
         new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
             about to complete, or if there is no `missing_call`.
+        changed_arguments: If both are calls of one function, the names of the compared arguments that differ.
     """
 
     job: JobInfo
@@ -229,6 +230,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
     awaited_events: list[str]
     missing_call: Call | None
     new_call: Call | None
+    changed_arguments: list[str]
 
 
 class HandlerStatus(msgspec.Struct, _Response, frozen=True):

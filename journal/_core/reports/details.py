@@ -212,6 +212,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
         awaited_events=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
         missing_call=missing_call,
         new_call=new_call,
+        changed_arguments=list(getattr(job.divergence, "changed", None) or ()),
     )
 
 

@@ -2,9 +2,8 @@
 
 import asyncio
 import contextlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
-from uuid import uuid4
 
 import pydantic
 import pytest
@@ -31,22 +30,15 @@ class OrderModel(pydantic.BaseModel):
     note: str = ""
 
 
-@dataclass
-class OrderWithToken:
-    id: str
-    token: str = field(default_factory=lambda: uuid4().hex)
-
-
+@pytest.mark.parametrize("once_per", [None, lambda order: order.id], ids=["in the job", "once_per"])
 @pytest.mark.parametrize("idempotent", [False, True])
-@pytest.mark.parametrize(
-    "new_type,end", [(OrderWithNote, COMPLETED), (OrderModel, COMPLETED), (OrderWithToken, ("parked", "conflict"))]
-)
-def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, end: Any, idempotent: bool) -> None:
+@pytest.mark.parametrize("new_type", [OrderWithNote, OrderModel])
+def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, idempotent: bool, once_per: Any) -> None:
     send = Stub(TimeoutError() if idempotent else NotPerformed(), None)
     for order_type in (Order, new_type):
         app = site.deploy()
 
-        @app.effect(idempotent=idempotent)
+        @app.effect(idempotent=idempotent, once_per=once_per)
         def charge(order: order_type) -> None:  # differs by release
             send(order)
 
@@ -57,13 +49,12 @@ def test_retry_accepts_a_new_field_with_a_default(site: Site, new_type: type, en
         job = fulfil.submit(Order("1"), id="a") if order_type is Order else fulfil.job("a")
         site.recover(after=60)
 
-    assert status(job) == end
-    assert [type(order) for (order,) in send.calls] == [Order, new_type][: 2 if end == COMPLETED else 1]
-    assert site.admin.job("fulfil", "a").effects[0].arguments == {"order": {"id": "1"}}
+    assert status(job) == COMPLETED
+    assert [type(order) for (order,) in send.calls] == [Order, new_type]
 
 
-@pytest.mark.parametrize("passed,end", [({}, COMPLETED), ({"currency": "USD"}, ("parked", "conflict"))])
-def test_lookup_accepts_a_new_parameter_only_with_its_default(site: Site, passed: Any, end: Any) -> None:
+@pytest.mark.parametrize("passed", [{}, {"currency": "USD"}])
+def test_lookup_gets_the_default_of_a_new_parameter(site: Site, passed: Any) -> None:
     charge: Any = site.app.effect(name="charge")(lambda cents: 1 / 0)
     charge.reconcile(lambda: 1 / 0)
     site.app.handler(name="fulfil")(lambda cents: charge(cents)).submit(5, id="a")
@@ -74,7 +65,7 @@ def test_lookup_accepts_a_new_parameter_only_with_its_default(site: Site, passed
     charge.reconcile(lambda currency: currency)
     job = app.handler(name="fulfil")(lambda cents: charge(cents, **passed)).job("a")
     site.run()
-    assert status(job) == end
+    assert job.result() == "EUR"
 
 
 @pytest.mark.parametrize("kind", ["effect", "step", "event", "child"])
@@ -109,10 +100,10 @@ def test_result_that_no_longer_decodes_parks_the_job_until_a_rollback(site: Site
     assert (ends, site.done) == ([("waiting", "sleep"), ("parked", "code-changed"), COMPLETED], [])
 
 
-def test_changed_scope_parks_the_job(site: Site) -> None:
-    for scope in ("journal", "job"):
+def test_removing_once_per_parks_the_job(site: Site) -> None:
+    for once_per in (lambda order: order, None):
         app = site.deploy()
-        mail = site.effect("mail", key=lambda order: order, scope=scope)
+        mail = site.effect("mail", once_per=once_per)
         job = app.handler(name="fulfil")(lambda order: [mail(order), app.sleep("later", 60)]).submit(1, id="a")
         site.recover(after=100)
     assert (status(job), site.done) == (("parked", "code-changed"), ["mail"])
@@ -447,7 +438,7 @@ def test_line_of_a_limit_moves_on_after_its_use_has_changed(site: Site, on_handl
 
 def test_worker_leaves_the_lookup_of_an_effect_that_it_does_not_declare(site: Site, app: App) -> None:
 
-    @app.effect(key=lambda order: order, grace=0)
+    @app.effect(once_per=lambda order: order, grace=0)
     def charge(order: int) -> None:
         raise Boom
 

@@ -81,7 +81,7 @@ def test_handler_may_turn_the_check_into_a_warning(site: Site) -> None:
     site.run()
 
     assert (status(job), site.done) == (COMPLETED, ["ship", "refund"])
-    assert site.logger.only("effect_not_replayed").values["key"] == '["fulfil",1,"a","ship"]'
+    assert site.logger.only("effect_not_replayed").values["key"].startswith('["fulfil",1,"a","ship",')
 
 
 def test_fix_does_not_ship_an_order_that_was_refunded(site: Site) -> None:
@@ -105,7 +105,7 @@ def test_fix_does_not_ship_an_order_that_was_refunded(site: Site) -> None:
 
 
 def test_random_key_charges_once(site: Site, app: App) -> None:
-    charge = site.effect("charge", key=lambda order: order)
+    charge = site.effect("charge", once_per=lambda order: order)
 
     @app.effect(not_performed=ConnectionRefusedError)
     def mail() -> None:
@@ -159,7 +159,7 @@ def test_steps_and_waits_are_not_checked(site: Site, app: App) -> None:
 
 
 def test_effect_that_another_job_ran_still_binds_the_path(site: Site, app: App) -> None:
-    ship, refund = site.effect("ship", key=lambda order: order), site.effect("refund")
+    ship, refund = site.effect("ship", once_per=lambda order: order), site.effect("refund")
     ship(1)
     path = Stub(lambda: (ship(1), app.sleep("nap", 60)), refund)
     job = app.handler(name="fulfil")(lambda _: path()).submit(1, id="a")
@@ -372,7 +372,7 @@ def test_handler_that_went_on_after_a_failure_sees_it_in_every_replay(site: Site
 
     job = fulfil.submit(1, id="a")
     site.recover()
-    app.journal.clear_effect(("fulfil", 1, "a", "charge"), reason="new card")
+    app.journal.clear_effect(site.admin.job("fulfil", "a").effects[0].record.key, reason="new card")
     site.run()
     assert (status(job), send.count, site.done) == (COMPLETED, 1, ["ask"])
     assert seen[0] == seen[1]
@@ -380,9 +380,9 @@ def test_handler_that_went_on_after_a_failure_sees_it_in_every_replay(site: Site
 
 
 @pytest.mark.parametrize("replay,end", [(True, DIVERGED), (False, COMPLETED)])
-def test_isolated_app_finds_a_random_key_in_the_first_test(isolate_app: Any, replay: bool, end: Any) -> None:
+def test_isolated_app_finds_a_random_argument_in_the_first_test(isolate_app: Any, replay: bool, end: Any) -> None:
     app = App(":memory:")
-    charge = app.effect(name="charge", key=lambda payment: payment)(lambda payment: None)
+    charge = app.effect(name="charge")(lambda payment: None)
     fulfil = app.handler(name="fulfil")(lambda _: charge(str(uuid.uuid4())))
     isolate_app(app) if replay else isolate_app(app, replay=False)
 
@@ -412,10 +412,10 @@ def test_extra_replay_sees_the_failures_that_the_handler_caught(isolate_app: Any
 
 
 @pytest.mark.parametrize("kind", ["step", "effect"])
-def test_failing_call_with_a_random_key_uses_up_its_attempts(site: Site, app: App, kind: str) -> None:
+def test_failing_call_with_a_random_argument_uses_up_its_attempts(site: Site, app: App, kind: str) -> None:
     times = []
 
-    @getattr(app, kind)(key=lambda request: request, retry=Retry(attempts=3, jitter=False))
+    @getattr(app, kind)(retry=Retry(attempts=3, jitter=False))
     def ask(request: str) -> None:
         if request != "fixed":
             times.append(site.clock() // 10**9)
@@ -430,7 +430,7 @@ def test_failing_call_with_a_random_key_uses_up_its_attempts(site: Site, app: Ap
     job = fulfil.submit(1, id="a")
     site.run()
     assert (status(job), [time - times[0] for time in times]) == (("parked", "retries-exhausted"), [0, 1, 3])
-    assert "with a new key in each execution" in job.info().error
+    assert "with other arguments in each execution" in job.info().error
     job.retry()
     site.run()
     assert len(times) == 6
@@ -550,8 +550,8 @@ def test_patch_keeps_its_answer_through_several_replays(site: Site, app: App) ->
     assert answers == [True] * 3
 
 
-def test_equal_calls_in_one_job_share_the_effect(site: Site, app: App) -> None:
-    mail = site.effect("mail", key=lambda order: order)
+def test_equal_calls_with_once_per_share_the_effect(site: Site, app: App) -> None:
+    mail = site.effect("mail", once_per=lambda order: order)
 
     @app.handler
     def fulfil(order: int) -> None:
@@ -564,10 +564,10 @@ def test_equal_calls_in_one_job_share_the_effect(site: Site, app: App) -> None:
     assert (status(job), site.done) == (COMPLETED, ["mail"])
 
 
-def test_replay_ignores_the_arguments_of_a_step_with_a_key(site: Site, app: App) -> None:
+def test_replay_ignores_the_arguments_of_a_step_with_once_per(site: Site, app: App) -> None:
     today = Stub("monday", "tuesday")
 
-    @app.step(key=lambda order: order)
+    @app.step(once_per=lambda order: order)
     def quote(order: int, day: str) -> str:
         return day
 
@@ -584,7 +584,7 @@ def test_replay_ignores_the_arguments_of_a_step_with_a_key(site: Site, app: App)
 
 
 def test_replay_may_leave_out_an_effect_that_was_cleared(site: Site, app: App) -> None:
-    charge, mail = site.effect("charge", key=lambda order: order), site.effect("mail")
+    charge, mail = site.effect("charge", once_per=lambda order: order), site.effect("mail")
     is_first = Stub(True, False)
 
     @app.handler
