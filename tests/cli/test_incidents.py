@@ -160,6 +160,19 @@ def test_diverged_job_is_shown_and_accepted(collector: Collector, command: Comma
     assert command("check service:app").stdout == "no problems found\n"
 
 
+@pytest.mark.parametrize("options,charges", [("a --accept-changes", 1), ("a --as-new", 2), ("--all --as-new", 2)])
+def test_changed_argument_is_shown_and_accepted(
+    collector: Collector, command: Command, options: str, charges: int
+) -> None:
+    collector.change_argument("a")
+    assert re.search(r"\nnew call: effect .*overdue", command("show a").stdout)
+
+    command(f"retry {options} --reason intended")
+
+    collector.app.recover()
+    assert (collector.statuses(), len(collector.charges)) == ({"a": "completed"}, charges)
+
+
 def test_check_prints_one_example_of_each_cause(collector: Collector, command: Command) -> None:
     for job_id in ("ann", "bob", "eve"):
         collector.submit(job_id, **{"await": "receipt"})

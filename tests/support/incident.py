@@ -35,6 +35,7 @@ class Collector:
         failure: Raised by each charge. `ConnectionError` is definite, and `TimeoutError` is ambiguous.
         charges: The ID of each invoice that was charged.
         method: The effect that `collect` calls: "charge", or "debit" as after a change of the code.
+        additions: Fields that `collect` adds to the invoice that it passes.
     """
 
     def __init__(self, location: Any, **options: Any) -> None:
@@ -44,6 +45,7 @@ class Collector:
         self.charges: list[str] = []
         self.due: list[str] = []
         self.method = "charge"
+        self.additions: dict[str, str] = {}
         self.app = app = App(location, clock=self.clock, concurrency=1, **options)
 
         def request_payment(invoice: dict[str, str]) -> str:
@@ -58,7 +60,7 @@ class Collector:
 
         @app.handler(labels=lambda invoice: {"customer": invoice["customer"]}, retry=Retry(1))
         def collect(invoice: dict[str, str]) -> str:
-            proof = effects[self.method](invoice)
+            proof = effects[self.method](invoice | self.additions)
             if event := invoice.get("await"):
                 app.wait_for(event)
             return proof
@@ -90,6 +92,14 @@ class Collector:
         self.submit(job_id, **{"await": "receipt"})
         self.app.recover()
         self.method = "debit"
+        self.collect.job(job_id).deliver("receipt")
+        self.app.recover()
+
+    def change_argument(self, job_id: str) -> None:
+        """Park a job whose replay passes another invoice to `charge`."""
+        self.submit(job_id, **{"await": "receipt"})
+        self.app.recover()
+        self.additions = {"note": "overdue"}
         self.collect.job(job_id).deliver("receipt")
         self.app.recover()
 

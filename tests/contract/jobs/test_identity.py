@@ -539,7 +539,7 @@ def test_replay_compares_an_excluded_argument_only_if_match_names_it(site: Site,
 
 
 def resolve(site: Site, outcome: Any) -> None:
-    (effect,) = site.admin.effects()
+    effect = site.admin.job("fulfil", "a").effects[0]
     site.admin.resolve(effect.record.key, outcome, expected_position=effect.record.position, **BY)
 
 

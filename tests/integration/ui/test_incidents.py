@@ -116,6 +116,18 @@ def test_diverged_job_shows_both_calls_and_accepts_the_change(collector: Collect
     assert collector.statuses() == {"a": "completed"}
 
 
+@pytest.mark.parametrize("action,charges", [("accept-changes", 1), ("as-new", 2)])
+def test_changed_argument_is_shown_and_accepted(collector: Collector, action: str, charges: int) -> None:
+    collector.change_argument("a")
+    with mounted(collector.app, allow_writes=True) as client:
+        form = Form(client, "job?handler=collect&id=a", action=action)
+        assert action in form.choices
+        assert "overdue" in form.page.text
+        form.send().raise_for_status()
+    collector.app.recover()
+    assert (collector.statuses(), len(collector.charges)) == ({"a": "completed"}, charges)
+
+
 def test_job_is_offered_only_the_actions_that_apply(collector: Collector) -> None:
     collector.due, collector.failure = ["child"], TimeoutError
     collector.nightly.submit(datetime.now(UTC), id="tonight")

@@ -17,7 +17,7 @@ from journal._core.jobs.running.branches import OpenCall, call_id, first_positio
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.history import may_have_acted
 from journal._core.jobs.running.matching import Identity, digests_of
-from journal._core.jobs.running.path import check_call
+from journal._core.jobs.running.path import check_call, check_path
 from journal._core.jobs.running.recording import Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
@@ -87,6 +87,9 @@ class EffectInJob(AppCall):
         if known and known.seen_outcome == "failed":
             raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
         if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
+            if known and known.seen_outcome:  # The handler tries again, which an operator may have allowed.
+                execution.replay.give_way(self._open_call)
+                yield from check_path(execution, self._open_call, f"repeat effect {call.key!r}", self._record)
             state = yield from self.permit.releasing(self._reach_outcome(state))
         return self._present(state)
 

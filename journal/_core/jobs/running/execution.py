@@ -128,17 +128,15 @@ class Execution:
 
     # The start
 
-    def begin(self, payload: bytes, *, has_history: bool) -> Steps[Any]:
-        """Load the job's history, and return its decoded operation. `payload` is its JSON, or empty if it is unread.
+    def load_history(self) -> Steps[None]:
+        """Read what earlier executions have recorded."""
+        yield Read(self.history.read, is_long=self.ctx.store.is_remote)
+        checks_path = self.handler.on_diverged == "park"
+        self.history.prepare(self.replay, checks_path=checks_path)
+        self.matcher.prepare(self.replay, checks_path=checks_path)
 
-        Raise `Suspended` to park the job if decoding fails, or if the app lacks an effect or step that was recorded.
-        """
-        if has_history:
-            yield Read(self.history.read, is_long=self.ctx.store.is_remote)
-            checks_path = self.handler.on_diverged == "park"
-            self.history.prepare(self.replay, checks_path=checks_path)
-            self.matcher.prepare(self.replay, checks_path=checks_path)
-            self._check_declarations()
+    def begin(self, payload: bytes) -> Steps[Any]:
+        """Return the job's decoded operation, or park the job. `payload` is its JSON, or empty if it is unread."""
         if not payload:
             (payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))
         try:
@@ -147,15 +145,6 @@ class Execution:
             raise self.park("invalid-operation", error) from None
         self.replay.started_at = self.replay.progress_at = self.ctx.monotonic()
         return operation
-
-    def _check_declarations(self) -> None:
-        required_declarations = self.history.requirements()
-        if missing := [name for name in required_declarations if name not in self.app.declared]:
-            error = LookupError(
-                f"the job recorded {', '.join(missing)}, which this worker does not declare; "
-                "restore the original name (with name=) and once_per=, or cancel the job"
-            )
-            raise self.park("code-changed", error, required_declarations=required_declarations)
 
     # Calls
 

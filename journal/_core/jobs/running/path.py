@@ -1,6 +1,11 @@
-"""Ends an execution that has left the path which earlier executions of its job have recorded.
+"""The checks of a replay. Each ends an execution that has left the path which earlier executions have recorded.
 
-`branches` states the rule, and finds the recorded calls that an execution has failed to reach.
+- The code still declares every effect and step that the job has called.
+- A new call of an effect or step follows the recorded calls of its function, so it is not one of them with other
+  arguments. `matching` decides which calls are equal.
+- A new effect, or the job's end, follows every effect that may have happened.
+
+`branches` finds the recorded calls that an execution has failed to reach, and waits for those that it still may.
 """
 
 from __future__ import annotations
@@ -21,6 +26,17 @@ from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import AS_NEW, CallRecord, Divergence
 from journal._store import digest
 from journal._support.redaction import error_text
+
+
+def check_declarations(execution: Execution) -> None:
+    """Park the job if the app lacks an effect or step that was recorded."""
+    required_declarations = execution.history.requirements()
+    if missing := [name for name in required_declarations if name not in execution.app.declared]:
+        error = LookupError(
+            f"the job recorded {', '.join(missing)}, which this worker does not declare; "
+            "restore the original name (with name=) and once_per=, or cancel the job"
+        )
+        raise execution.park("code-changed", error, required_declarations=required_declarations)
 
 
 def check_call(
