@@ -19,7 +19,7 @@ _SLEEP_MODULE: Final = "asyncio.futures"
 """The module of the callback that ends an `asyncio.sleep`. Every other timer counts as a timeout."""
 _TIMER_MODULES: Final = (
     *(_SLEEP_MODULE, "asyncio.tasks", "asyncio.timeouts", "asyncio.locks", "asyncio.queues", "_asyncio"),
-    *("anyio.", "async_timeout"),
+    *("anyio.", "async_timeout", BranchTask.__module__),
 )
 """The libraries whose callbacks wake or cancel a task. Those of a connection pool or of TLS do neither."""
 _INTERPRETER_POOL: Final[Any] = getattr(concurrent.futures, "InterpreterPoolExecutor", ())

@@ -280,6 +280,7 @@ class Execution:
         except Suspended:  # The next execution gets the outcome.
             return False
         open_call.is_cancelled = True
+        self.note_cancelled(open_call)  # The task that has cancelled it may go on before it ends.
         open_call.wake()
         return True
 
