@@ -10,8 +10,9 @@ DEPTH_MAX: Final = 2
 CALL_SECONDS: Final = (0, 0, 0.02, 0.1, 0.3)
 TIMEOUT_SECONDS: Final = (0.01, 0.05, 0.15, 0.4, 1, 2)
 """Some end before a call starts, some during a call, and some only if the machine is slow."""
-TRANSIENT_FAULTS: Final = {"none": 80, "refused": 7, "request-lost": 5, "reply-lost": 8}
-FAULTS: Final = {**TRANSIENT_FAULTS, "declined": 6}
+FAULTS: Final = {"none": 80, "refused": 7, "request-lost": 5, "reply-lost": 8, "declined": 6}
+UNDO_FAULTS: Final = {"none": 50, "refused": 30, "request-lost": 5, "reply-lost": 15}
+"""Each fault causes a replay, which has to reach the same compensation."""
 
 Lines = list[str]
 
@@ -73,7 +74,7 @@ class _Generator:
         return f"{function}{self._suffix}({subject}, {self._rng.choice(CALL_SECONDS)}, {fault!r})"
 
     def _compensation(self) -> Lines:
-        undo = self._call("undo", "booking", TRANSIENT_FAULTS)
+        undo = self._call("undo", "booking", UNDO_FAULTS)
         if not self._is_async:  # The order in which threads append to a list is not recorded.
             return ["for booking in sorted(done):", f"    {undo}"]
         if self._rng.random() < 0.7:
