@@ -497,3 +497,52 @@ def test_retry_after_a_timeout_around_wait_for_repeats_no_effect(
     job = pay.submit(1, id="a")
     site.run()
     assert (job.result(0), site.done) == ("paid", ["transfer"])
+
+
+def test_task_outside_a_timeout_gets_as_far_in_the_replay(site: Site, app: App) -> None:
+    car, undo_car = site.async_effect("car"), site.async_effect("undo car")
+    hotel_asked, has_expired, has_car = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    seconds_left = iter([None, 3600])
+
+    @app.step
+    async def fraud_check() -> None:
+        try:
+            await asyncio.Future()
+        finally:
+            has_expired.set()
+
+    @app.step
+    async def find_car() -> None:
+        await has_expired.wait()
+
+    @app.effect
+    async def hotel() -> None:
+        hotel_asked.set()
+        await has_car.wait()
+
+    async def stay() -> None:
+        async with asyncio.timeout(next(seconds_left)) as timeout, asyncio.TaskGroup() as group:
+            group.create_task(hotel())
+            if not hotel_asked.is_set():
+                await hotel_asked.wait()
+                timeout.reschedule(asyncio.get_running_loop().time() + 0.001)
+            await fraud_check()
+
+    @app.handler
+    async def trip(order: int) -> None:
+        async def drive() -> None:
+            await find_car()
+            await car()
+            has_car.set()
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(stay())
+                group.create_task(drive())
+        except* TimeoutError:
+            await undo_car()
+        await app.sleep_async("survey", 60)
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["car", "undo car"])

@@ -78,6 +78,7 @@ class OpenCall(Sleeper, kw_only=True):
         is_cancelled: Whether the handler has cancelled the call.
         handles_error: Whether the handler made the call while it was handling an exception.
         timeouts: The timeouts around the call, from the outermost one.
+        notes: The `JobRecorder.notes` at the moment of the call.
         is_hidden: Whether a cancelled `gather` or `to_thread` keeps the call's outcome from the handler.
         use: For an effect, how many calls with its key the execution has made, up to this one.
     """
@@ -93,6 +94,7 @@ class OpenCall(Sleeper, kw_only=True):
     is_cancelled: bool = False
     handles_error: bool = False
     timeouts: Sequence[Timeout] = ()
+    notes: Sequence[object] = ()
     is_hidden: bool = False
     use: int = 0
 

@@ -30,7 +30,7 @@ from journal._core.jobs.running.branches import (
 )
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.matching import Matcher
-from journal._core.jobs.running.recording import JobRecorder, Update
+from journal._core.jobs.running.recording import JobRecorder
 from journal._core.requests import Block, Log, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import JOBS, key_of
@@ -153,18 +153,13 @@ class Execution:
 
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
-        return self._run(open_call, steps, list(self.recorder.notes.copy().values()))
+        open_call.notes = list(self.recorder.notes.copy().values())
+        return self._run(open_call, steps)
 
-    def _run(
-        self, open_call: OpenCall, steps: Steps[T], notes: list[Update]
-    ) -> Steps[T | Suspended | errors.Cancelled]:
+    def _run(self, open_call: OpenCall, steps: Steps[T]) -> Steps[T | Suspended | errors.Cancelled]:
         self.running.add(steps)
         try:
             self.check()
-            if current := self.recorder.notes.copy().values():
-                # A task that the handler cancelled just before this call has only ended since.
-                notes = [note for note in current if note in notes or "cancelled_after" in note.fields]
-                yield from self.recorder.save_notes(open_call, notes)
             try:
                 result = yield from steps
             except (Exception, Suspended):
@@ -181,6 +176,13 @@ class Execution:
             raise
         finally:
             self.running.discard(steps)
+
+    def save_notes(self, open_call: OpenCall) -> Steps[None]:
+        """Store the failures and cancellations that the handler had seen when it made a call."""
+        current = self.recorder.notes.copy().values()
+        # A task that the handler cancelled just before this call has only ended since.
+        notes = [note for note in current if note in open_call.notes or "cancelled_after" in note.fields]
+        return self.recorder.save_notes(open_call, notes)
 
     def _queue_outcome(self, open_call: OpenCall) -> Steps[None]:
         """Before an async call returns a new outcome, let the tasks react to the earlier ones."""
@@ -213,12 +215,15 @@ class Execution:
         """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
         open_call.call = call
         recorded = self.replay.reach(call_id(call))
-        if open_call.is_hidden:
-            self.hide(open_call)
         if (known := self.history.record_of(call)) and 0 < open_call.use <= known.hidden_uses:
             recorded = known
         if recorded is not None and recorded.cancelled_after and open_call.can_block:
             yield from self._withhold(open_call, recorded)
+        # A call that is replayed would lose its turn during a commit.
+        if self.recorder.notes and (recorded is None or call_id(call) not in self.replay.outcomes):
+            yield from self.save_notes(open_call)
+        if open_call.is_hidden:
+            self.hide(open_call)
 
     def _withhold(self, open_call: OpenCall, recorded: CallRecord) -> Steps[None]:
         """Wait until the handler cancels a call again. The timeouts that had expired do so now, however fast this is."""

@@ -176,6 +176,7 @@ class Submitter(msgspec.Struct, frozen=True):
         self, execution: Execution, open_call: OpenCall, drafts: _Drafts
     ) -> Steps[tuple[dict[str, CallRecord], set[str]]]:
         """Treat submissions like effects. Return the call for each ID, and the IDs that earlier executions submitted."""
+        yield from execution.save_notes(open_call)
         stream = self.handler.stream
         calls = {}
         for op_id, (payload, _) in drafts.items():
