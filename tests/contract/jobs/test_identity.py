@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import contextvars
+import itertools
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -10,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, App, EffectUncertainError, NotPerformed, current_attempt
+from journal import Accepted, App, EffectFailedError, EffectUncertainError, NotPerformed, current_attempt
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
 
@@ -100,6 +101,32 @@ def test_equal_calls_in_tasks_keep_their_results_in_a_replay(site: Site, app: Ap
     site.run()
 
     assert (status(job), len(site.done), len(dict(site.done))) == (COMPLETED, 3, 3)
+
+
+def test_equal_calls_after_a_failure_are_numbered_in_the_order_of_their_tasks(site: Site, app: App) -> None:
+    numbers = itertools.count()
+
+    @app.step(permanent=Boom)
+    async def reserve() -> None:
+        raise Boom
+
+    @app.step
+    async def new_id() -> int:
+        return next(numbers)
+
+    @app.handler
+    async def fulfil(order: int) -> list[int]:
+        with contextlib.suppress(EffectFailedError):
+            await reserve()
+        ids = await asyncio.gather(*(new_id() for _ in range(20)))
+        site.done.append(ids)
+        await app.sleep_async("survey", 60)
+        return ids
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+
+    assert job.result() == site.done[0]
 
 
 def test_calls_in_threads_run_once_although_one_is_retried(site: Site, app: App) -> None:
