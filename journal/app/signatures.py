@@ -29,6 +29,7 @@ class Function:
         self.call = function
         self.is_async = is_async(function)
         self.signature = inspect.signature(function)
+        self._is_plain = all(each.kind is each.POSITIONAL_OR_KEYWORD for each in self.signature.parameters.values())
         self._codec = codec
         self._codecs: dict[str, TypeCodec] = {}
 
@@ -48,6 +49,8 @@ class Function:
 
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Return the arguments of a call by name, including the defaults."""
+        if self._is_plain and not kwargs and len(args) == len(self.signature.parameters):  # This is much faster.
+            return dict(zip(self.signature.parameters, args, strict=True))
         bound = self.signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return bound.arguments

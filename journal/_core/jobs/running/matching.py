@@ -36,7 +36,7 @@ class Identity(msgspec.Struct):
     Attributes:
         values: The compared arguments that are stored, as they read back.
         digests: The fingerprints of the other compared arguments.
-        hidden: The excluded strings and integers, unless the function has `match=`.
+        excluded: The excluded strings and integers, unless the function has `match=`.
         load: Decodes the stored JSON of a parameter with its current annotation.
         digest: The digest of all compared arguments. `Matcher.key_for` sets it.
     """
@@ -44,7 +44,7 @@ class Identity(msgspec.Struct):
     name: str
     values: dict[str, Any]
     digests: dict[str, bytes]
-    hidden: dict[str, Any]
+    excluded: dict[str, Any]
     load: Callable[[str, bytes], Any]
     digest: str = ""
 
@@ -54,18 +54,19 @@ class Matcher:
 
     Attributes:
         lent: By function and digest, a recorded call whose key a call with another digest has borrowed.
-        first_calls: By function and digest, the first of the equal calls in this execution.
+        excluded: By function and digest, `Identity.excluded` of the first such call in this execution.
     """
 
     def __init__(self, app: AppContext, job: JobRecord, history: History) -> None:
         self.lent: dict[tuple[str, str], CallRecord] = {}
-        self.first_calls: dict[tuple[str, str], Identity] = {}
+        self.excluded: dict[tuple[str, str], dict[str, Any]] = {}
         self._job = job
+        self._prefix = encode_key((job.handler, job.epoch, job.op_id))
         self._history = history
         self._fingerprint = app.ctx.codec.fingerprint
         self._lock = app.new_lock()
         self._counts: Counter[tuple[str, str]] = Counter()
-        self._given: dict[Key, Identity] = {}
+        self._given: dict[Key, tuple[str, str]] = {}
         self._repeats: dict[tuple[str, str], deque[Key]] = defaultdict(deque)
         # The repeats that earlier executions were owed for hidden results, until this one hides those too.
         self._hidden: dict[tuple[str, str], deque[Key]] = defaultdict(deque)
@@ -94,49 +95,49 @@ class Matcher:
         identity.digest = self._fingerprint(compared)[:_DIGEST_BYTES].hex()
         equals = (identity.name, identity.digest)
         with self._lock:
-            self.first_calls.setdefault(equals, identity)
+            self.excluded.setdefault(equals, identity.excluded)
             if may_repeat and (repeats := self._repeats.get(equals)):
                 return repeats.popleft()
-            key = self._next_key(equals)
-            if unmatched := self._unmatched.get(identity.name):
-                key = self._match(identity, key, unmatched)
-            if row := self._history.calls.get(("effect", encode_key(key))):
+            key: Any = self._next_key(equals)
+            encoded = self._prefix + encode_key(key[-3:])[1:]  # Encoding the job's parts each time would slow replays.
+            if equal := self._borrow(identity, encoded):
+                key, encoded = decode_key(equal.key), equal.key
+            if row := self._history.calls.get(("effect", encoded)):
                 self._hidden[equals].extend([key] * row.record.hidden_uses)
             elif hidden := self._hidden.get(equals):  # The replay is slower or faster, but must not send it again.
                 self._counts[equals] -= 1
                 return hidden.popleft()
-            self._given[key] = identity
+            self._given[key] = equals
             return key
 
     def repeat(self, call: CallRecord) -> None:
         """Make the next equal call the same call, because the handler has not learned whether this one happened."""
         key = decode_key(call.key)
         with self._lock:
-            identity = self._given.get(key)  # With `once_per`, equal calls have the same key anyway.
-            if identity is None or key in self._repeats[identity.name, identity.digest]:
+            equals = self._given.get(key)  # With `once_per`, equal calls have the same key anyway.
+            if equals is None or key in self._repeats[equals]:
                 return
-            self._repeats[identity.name, identity.digest].append(key)
-            if key in (hidden := self._hidden[identity.name, identity.digest]):
+            self._repeats[equals].append(key)
+            if key in (hidden := self._hidden[equals]):
                 hidden.remove(key)
 
-    def _next_key(self, equals: tuple[str, str]) -> Key:
+    def _next_key(self, equals: tuple[str, str]) -> tuple[Any, ...]:
         while True:
             self._counts[equals] += 1
             key = (self._job.handler, self._job.epoch, self._job.op_id, *equals, self._counts[equals])
             if key not in self._given:
                 return key
 
-    def _match(self, identity: Identity, key: Key, unmatched: dict[bytes, CallRecord]) -> Key:
-        """Return `key` if it has a record. Otherwise prefer the key of an equal call that other code has recorded."""
-        encoded = encode_key(key)
-        if unmatched.pop(encoded, None) or ("effect", encoded) in self._history.calls:
-            return key
+    def _borrow(self, identity: Identity, encoded: bytes) -> CallRecord | None:
+        """Unless a call's own key has a record, return an equal call that other code has recorded, if there is one."""
+        unmatched = self._unmatched[identity.name]
+        if not unmatched or unmatched.pop(encoded, None) or ("effect", encoded) in self._history.calls:
+            return None
         equal = min(self._equal_calls(identity, unmatched), key=self._position, default=None)
-        if equal is None:
-            return key
-        del unmatched[equal.key]
-        self.lent[equal.name, _digest_of(equal)] = equal
-        return decode_key(equal.key)
+        if equal is not None:
+            del unmatched[equal.key]
+            self.lent[equal.name, _digest_of(equal)] = equal
+        return equal
 
     def _equal_calls(self, identity: Identity, unmatched: dict[bytes, CallRecord]) -> list[CallRecord]:
         """Return the first equal call for each set of parameters that the function has had."""

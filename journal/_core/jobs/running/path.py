@@ -55,14 +55,15 @@ def check_call(
             _check_key_is_stable(execution, call)
         if identity is not None:
             yield from _check_arguments(execution, open_call, spec, call, identity)
-        yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
+        if execution.replay.required or execution.replay.skippable:  # Describing every call would be slow.
+            yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
 
 
 def _check_excluded(execution: Execution, identity: Identity) -> None:
     """Park the job if only an excluded value tells two calls apart. A replay could give one the result of the other."""
-    first = execution.matcher.first_calls[identity.name, identity.digest]
-    if first.hidden != identity.hidden:
-        names = sorted({name for name, _ in first.hidden.items() ^ identity.hidden.items()})
+    first = execution.matcher.excluded[identity.name, identity.digest]
+    if first != identity.excluded:
+        names = sorted({name for name, _ in first.items() ^ identity.excluded.items()})
         error = RuntimeError(
             f"two calls of {identity.name!r} differ only in the excluded {_describe_arguments(names)}; "
             "declare it with match=[...], listing the arguments that tell its calls apart, even excluded ones"
