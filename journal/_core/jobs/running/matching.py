@@ -98,8 +98,9 @@ class Matcher:
             self.excluded.setdefault(equals, identity.excluded)
             if may_repeat and (repeats := self._repeats.get(equals)):
                 return repeats.popleft()
-            key: Any = self._next_key(equals)
-            encoded = self._prefix + encode_key(key[-3:])[1:]  # Encoding the job's parts each time would slow replays.
+            own = self._next_key(equals)
+            key: Key = own
+            encoded = self._prefix + encode_key(own[-3:])[1:]  # Encoding the job's parts each time would slow replays.
             if equal := self._borrow(identity, encoded):
                 key, encoded = decode_key(equal.key), equal.key
             if row := self._history.calls.get(("effect", encoded)):
@@ -131,7 +132,8 @@ class Matcher:
     def _borrow(self, identity: Identity, encoded: bytes) -> CallRecord | None:
         """Unless a call's own key has a record, return an equal call that other code has recorded, if there is one."""
         unmatched = self._unmatched[identity.name]
-        if not unmatched or unmatched.pop(encoded, None) or ("effect", encoded) in self._history.calls:
+        recorded = unmatched.pop(encoded, None)
+        if recorded or not unmatched or ("effect", encoded) in self._history.calls:
             return None
         equal = min(self._equal_calls(identity, unmatched), key=self._position, default=None)
         if equal is not None:

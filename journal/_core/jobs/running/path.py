@@ -242,8 +242,10 @@ def _stop(
 ) -> Suspended:
     """Park the job as `diverged`. If a slow branch may be the cause, first try once more."""
     if missing.is_certain or execution.job.has_stalled or execution.is_dry:
-        new = () if call is None else (call.kind, call.key, call.name, call.arguments)
-        divergence = Divergence(missing.call.kind, missing.call.key, *new, changed=changed)
+        divergence = Divergence(missing.call.kind, missing.call.key)
+        if call is not None:
+            new = (call.kind, call.key, call.name, call.arguments, changed)
+            divergence = Divergence(missing.call.kind, missing.call.key, *new)
         return execution.park("diverged", error, divergence=divergence)
     return back_off(execution, execution.handler.retry, 1, error, has_stalled=True)
 
