@@ -199,7 +199,8 @@ def test_failing_branch_lets_running_effects_finish(
             if not uses_task_group:
                 await asyncio.gather(reserve(), branch())
             async with asyncio.TaskGroup() as group:
-                group.create_task(reserve())
+                # The group waits for `charge`, so release that as soon as the group has cancelled it.
+                group.create_task(reserve()).add_done_callback(lambda _: unwound.set())
                 group.create_task(branch())
         finally:
             unwound.set()
