@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import sys
 import threading
 from collections.abc import Callable
-from types import FrameType
+from functools import partial
 from typing import Any
 
 from journal._core.jobs.running.branches import OpenCall
@@ -62,29 +61,43 @@ class Branch:
 
 
 class BranchTask(asyncio.Task[Any]):
-    """A task that a handler has created."""
+    """A task that a handler has created.
+
+    asyncio does not report that it drops a result, so the task tells from the way in which its own methods are called.
+    """
+
+    _waiter: object = None
+    """The callback of the last function such as `gather` or `wait_for` that has waited for the task."""
 
     def __init__(self, coroutine: Any, *, parent: Branch | None, **options: Any) -> None:
         self.branch = Branch(parent)
         super().__init__(coroutine, **options)
 
-    def cancel(self, msg: Any = None) -> bool:
-        """Cancel the task. A cancelled `gather` calls this even for its finished tasks, and drops all their results."""
-        is_running = super().cancel(msg)
-        if _drops_result(getattr(inspect.currentframe(), "f_back", None)):
-            if is_running:
-                self.branch.discard_deferred()
-            elif not self.cancelled():
-                self.branch.discard()
+    def add_done_callback(self, callback: Any, /, **options: Any) -> None:
+        """Call a function when the task is done."""
+        if module_of(callback) == asyncio.gather.__module__:
+            self._waiter = callback
+        super().add_done_callback(callback, **options)
+
+    def cancel(self, *arguments: Any, **options: Any) -> bool:
+        """Cancel the task, and note if that drops its result."""
+        is_running = super().cancel(*arguments, **options)
+        # A cancelled `gather` passes its `msg=` on to all its tasks, even the finished ones.
+        is_gather = self._waiter is not None and "msg" in options
+        # The `wait_for` of Python 3.11 waits with a `partial`, and drops the result if it is cancelled itself.
+        is_wait_for = isinstance(self._waiter, partial) and isinstance(sys.exception(), asyncio.CancelledError)
+        if is_running and (is_gather or is_wait_for):
+            self.branch.discard_deferred()
+        elif is_gather and not self.cancelled():
+            self.branch.discard()
         return is_running
 
 
-def _drops_result(canceller: FrameType | None) -> bool:
-    """Return whether the function that cancels a task ignores its result. asyncio has no other way to tell."""
-    name = canceller and canceller.f_code.co_qualname
-    if name == "_cancel_and_wait":  # In Python 3.11, `wait_for` does so if it is cancelled itself.
-        return isinstance(sys.exception(), asyncio.CancelledError)
-    return name == "_GatheringFuture.cancel"
+def module_of(callback: Any) -> str:
+    """Return the name of the module that defines a callback."""
+    function = getattr(callback, "func", callback)  # It may be a `functools.partial`.
+    owner = getattr(function, "__self__", function)  # A built-in method, such as `Task.cancel`, names no module.
+    return getattr(function, "__module__", None) or type(owner).__module__
 
 
 _thread = threading.local()

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from journal.app.context import handler_tasks
-from journal.app.discards import Branch, BranchTask, current_branch
+from journal.app.discards import Branch, BranchTask, current_branch, module_of
 from journal.app.tasks import Task, Timer, enclosing_timeouts, timeouts
 
 _SLEEP_MODULE: Final = "asyncio.futures"
@@ -76,7 +76,7 @@ class _Hooks:
         tasks = handler_tasks()
         if tasks is None or tasks.on_timeout is None or time == math.inf:
             return start(time, callback, *args, **options)
-        task, module = asyncio.current_task(self._loop), _module_of(callback)
+        task, module = asyncio.current_task(self._loop), module_of(callback)
         counts = tasks.is_application(module) or (task is not None and module.startswith(_TIMER_MODULES))
         if not counts or task in tasks.in_call:
             return start(time, callback, *args, **options)
@@ -117,9 +117,3 @@ class _Hooks:
         future.add_done_callback(tasks.threads.pop)
         future.add_done_callback(branch.note_done)
         return future
-
-
-def _module_of(callback: Any) -> str:
-    function = getattr(callback, "func", callback)  # It may be a `functools.partial`.
-    owner = getattr(function, "__self__", function)  # A built-in method, such as `Task.cancel`, names no module.
-    return getattr(function, "__module__", None) or type(owner).__module__

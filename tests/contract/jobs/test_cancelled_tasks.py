@@ -465,6 +465,29 @@ def test_cancelling_a_finished_task_hides_nothing(site: Site, app: App) -> None:
     assert (site.done, site.logger.named("result_hidden")) == (["mail", "mail"], [])
 
 
+def test_cancelling_the_tasks_of_a_failed_gather_hides_nothing(site: Site, app: App) -> None:
+    mail = site.async_effect("mail")
+
+    @app.handler
+    async def greet(order: int) -> None:
+        async def fail() -> None:
+            await asyncio.wait([first])
+            raise KeyError
+
+        first = asyncio.create_task(mail())
+        tasks = [first, asyncio.create_task(fail()), asyncio.create_task(asyncio.Event().wait())]
+        try:
+            await asyncio.gather(*tasks)
+        except KeyError:
+            for task in tasks:
+                task.cancel("failed")
+        await mail()
+
+    greet.submit(1, id="a")
+    site.run()
+    assert (site.done, site.logger.named("result_hidden")) == (["mail", "mail"], [])
+
+
 def test_hidden_result_is_in_the_history_of_a_job_that_makes_no_further_call(
     site: Site, app: App, deadline: Deadline, transfer: Any
 ) -> None:
