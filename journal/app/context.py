@@ -7,6 +7,7 @@ import contextlib
 import functools
 import inspect
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
@@ -218,6 +219,7 @@ def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:
 def enter_job(scope: JobScope) -> None:
     """Make the current task or thread that of a handler. The worker gives each execution its own context."""
     scope.main = current_task() or threading.get_ident()
+    scope.all_tasks.outer_error = sys.exception()
     _current.set(scope)
     start_hiding()
 

@@ -16,10 +16,12 @@ from journal._core.jobs.running.execution import Execution
 class Branch:
     """A task or thread that an async handler has started. Its result stands for its last call, and for later branches.
 
-    The handler's code in the branch has seen the outcomes of the earlier calls.
+    The handler's code in the branch has seen the outcomes of the earlier calls. `handles_error` is whether the branch
+    was started while the handler was handling an exception.
     """
 
-    def __init__(self, parent: Branch | None) -> None:
+    def __init__(self, parent: Branch | None, *, handles_error: bool) -> None:
+        self.handles_error = handles_error
         self._last: tuple[Execution, OpenCall] | None = None
         self._children: list[Branch] = []
         self._is_discarded = False
@@ -69,8 +71,8 @@ class BranchTask(asyncio.Task[Any]):
     _waiter: object = None
     """The callback of the last function such as `gather` or `wait_for` that has waited for the task."""
 
-    def __init__(self, coroutine: Any, *, parent: Branch | None, **options: Any) -> None:
-        self.branch = Branch(parent)
+    def __init__(self, coroutine: Any, *, branch: Branch, **options: Any) -> None:
+        self.branch = branch
         super().__init__(coroutine, **options)
 
     def add_done_callback(self, callback: Any, /, **options: Any) -> None:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from journal.app.context import handler_tasks
-from journal.app.discards import Branch, BranchTask, current_branch, module_of
+from journal.app.discards import BranchTask, module_of
 from journal.app.tasks import Task, Timer, enclosing_timeouts, timeouts
 
 _SLEEP_MODULE: Final = "asyncio.futures"
@@ -48,7 +48,7 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
     tasks = handler_tasks()
     if tasks is None:
         return asyncio.Task(coroutine, loop=loop, **options)
-    task = BranchTask(coroutine, parent=current_branch(asyncio.current_task(loop)), loop=loop, **options)
+    task = BranchTask(coroutine, branch=tasks.new_branch(loop), loop=loop, **options)
     tasks.add(task)
     return task
 
@@ -101,7 +101,7 @@ class _Hooks:
         if tasks is None:
             return self._run_in_executor(executor, func, *args)
         context, has_started = copy_context(), threading.Event()
-        branch = Branch(current_branch(asyncio.current_task(self._loop)))
+        branch = tasks.new_branch(self._loop)
 
         def run_in_job() -> Any:
             has_started.set()

@@ -307,6 +307,7 @@ def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is
         except (EffectFailedError, Cancelled):
             shop.do("undo hotel")
             shop.do("undo flight")
+            shop.do("undo guide")
             raise
 
     async def undo(part: str) -> None:
@@ -320,13 +321,37 @@ def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is
             await undo("hotel")
             async with asyncio.TaskGroup() as group:
                 group.create_task(undo("flight"))
+            await asyncio.to_thread(shop.do, "undo guide")
             raise
 
     job = (trip_async if is_async else trip).submit(0, id="1")
     shop.before = {"car": raising(KeyError("sold out")), "undo hotel": job.cancel}
     shop.run()
 
-    assert (job.info().status, shop.done) == ("failed", ["undo hotel", "undo flight"])
+    assert (job.info().status, shop.done) == ("failed", ["undo hotel", "undo flight", "undo guide"])
+
+
+def test_job_is_cancelled_although_its_worker_runs_in_an_except_block(path: Any) -> None:
+    booked = []
+    with contextlib.closing(App(path, concurrency=1)) as app:
+
+        @app.effect
+        def book(part: str) -> None:
+            booked.append(part)
+            job.cancel()
+
+        @app.handler(on_cancel="raise")
+        def trip(_: int) -> None:
+            book("hotel")
+            book("car")
+
+        job = trip.submit(0, id="1")
+        try:
+            raise ConnectionError
+        except ConnectionError:
+            app.recover()
+
+        assert (job.info().status, booked) == ("cancelled", ["hotel"])
 
 
 def test_effect_that_waits_for_a_retry_is_not_tried_again(shop: Shop) -> None:
