@@ -18,7 +18,7 @@ from journal import errors
 from journal._codec.keys import decode_key, encode_key
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.model.states import supersede
-from journal._core.jobs.running.branches import QUIET_SECONDS, Missing, OpenCall, call_id, first_position
+from journal._core.jobs.running.branches import QUIET_SECONDS, CallId, Missing, OpenCall, call_id, first_position
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.matching import Identity
 from journal._core.jobs.running.retries import back_off, fail
@@ -139,10 +139,7 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
 
     The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
     """
-    if missing := (
-        yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
-    ):
-        raise diverge(execution, action, missing, call)
+    yield from _reach_required(execution, open_call, action, call)
     for name, row in execution.replay.skippable.copy().items():
         # Code that has no call of `patched` here is running the job, as after a rollback.
         is_bypassed_patch = open_call.is_main and row.record.is_main
@@ -198,8 +195,7 @@ def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRec
         return not execution.is_cancelled and (is_recorded or other.is_main)
 
     yield from replay.catch_up(open_call, name)
-    if missing := (yield from replay.find_missing(open_call, replay.required, _patience(execution), name)):
-        raise diverge(execution, "clean up", missing)
+    yield from _reach_required(execution, open_call, "clean up", until=name)
     if is_new:
         yield from replay.wait_for_calls(open_call, goes_first)
     yield from replay.take_turn(open_call, replay.outcomes.get(name, (math.inf, math.inf, 0)))
@@ -269,29 +265,28 @@ def reject_sent_argument(execution: Execution, call: CallRecord, name: str) -> S
     return execution.park("code-changed", error)
 
 
-def conclude(
-    execution: Execution, open_call: OpenCall, failure: BaseException | None, *, saves_notes: bool
-) -> Steps[None]:
+def conclude(execution: Execution, open_call: OpenCall, failure: BaseException | None) -> Steps[None]:
     """After the handler has returned, let its branches finish their calls. Raise `Suspended` unless it may complete.
 
     `failure` is the permanent exception that the handler has raised instead, if any. Even with `on_diverged="continue"`,
     it ends only a job that has reached its effects, so that a bad release cannot end old jobs.
-
-    With `saves_notes`, a replay will see the failures and cancellations that the handler has seen. Hidden results
-    are always recorded.
     """
-    execution.has_returned = True
     action = "complete the job"
     if failure is not None:
         action = f"end the job with {error_text(failure, execution.ctx.redact)}"
         execution.history.require_effects(execution.replay)
     while (yield from _wait_for_branches(execution, open_call)) or execution.replay.required:
-        if missing := (
-            yield from execution.replay.find_missing(open_call, execution.replay.required, _patience(execution))
-        ):
-            raise diverge(execution, action, missing)
-    notes = [note for note in execution.recorder.notes.copy().values() if saves_notes or "hidden_uses" in note.fields]
-    yield from execution.recorder.save_notes(open_call, notes)
+        yield from _reach_required(execution, open_call, action)
+    yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.copy().values()))
+
+
+def _reach_required(
+    execution: Execution, open_call: OpenCall, action: str, call: CallRecord | None = None, until: CallId | None = None
+) -> Steps[None]:
+    """Wait until the execution has reached the required calls, or those before `until`. Otherwise park the job."""
+    replay = execution.replay
+    if missing := (yield from replay.find_missing(open_call, replay.required, _patience(execution), until)):
+        raise diverge(execution, action, missing, call)
 
 
 def _patience(execution: Execution) -> float:
