@@ -4,6 +4,7 @@
 - A new call of an effect or step follows the recorded calls of its function, so it is not one of them with other
   arguments. `matching` decides which calls are equal.
 - A new effect, or the job's end, follows every effect that may have happened.
+- A new wait neither bypasses one that newer code has started, nor has another name in each execution.
 
 `branches` finds the recorded calls that an execution has failed to reach, and waits for those that it still may.
 """
@@ -13,6 +14,9 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
 
 from journal import errors
 from journal._codec.keys import decode_key, encode_key
@@ -26,6 +30,9 @@ from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import AS_NEW, CallRecord, Divergence
 from journal._store import digest
 from journal._support.redaction import error_text
+
+_RENAMES_MAX: Final = 4
+"""How many executions in a row may start a new wait in place of the last one. A deployment can cause one of them."""
 
 
 def check_declarations(execution: Execution) -> None:
@@ -149,6 +156,27 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
             # This conflicts if a branch has made the call meanwhile.
             yield from execution.recorder.record_all([], write)
             execution.replay.skippable.pop(name, None)
+
+
+def check_new_wait(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
+    """Park the job if older code would put a new wait in the place of one that newer code has started."""
+    if open_call.is_main and (bypassed := execution.replay.bypassed_wait()):
+        raise diverge(execution, f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+
+
+def count_renames(execution: Execution, call: CallRecord) -> CallRecord:
+    """Return the record of a new wait. Park the job if its name changes in every execution, so that it never ends."""
+    last, generation = execution.history.last_wait, execution.job.generation
+    if last is None or call_id(last) not in execution.replay.unreached:
+        return call
+    renames = last.runs + 1 if last.generation == generation else 1
+    if renames > _RENAMES_MAX:
+        error = RuntimeError(
+            f"a wait has a new name in each execution ({last.name!r}, then {call.name!r}), so it starts again each "
+            "time; use a name without random values or the current time"
+        )
+        raise execution.park("error", error)
+    return replace(call, runs=renames, generation=generation)
 
 
 def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:

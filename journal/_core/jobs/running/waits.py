@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -18,7 +18,7 @@ from journal._core.jobs.queue import intake
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_cancelled, diverge, offer_cancellation
+from journal._core.jobs.running.path import check_cancelled, check_new_wait, count_renames, diverge, offer_cancellation
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
@@ -31,9 +31,6 @@ from journal.errors import WaitTimeoutError
 
 FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
 """Reads jobs, and raises `JobNotFoundError` if one does not exist."""
-
-_RENAMES_MAX: Final = 4
-"""How many executions in a row may start a new wait in place of the last one. A deployment can cause one of them."""
 
 
 class _ValueArrived(BaseException):
@@ -59,7 +56,7 @@ def _begin(
     yield from check_cancelled(execution, open_call, call)
     if known is None:
         _begin_new(execution, open_call, call)
-        call = _count_renames(execution, call)
+        call = count_renames(execution, call)
     elif timeout is not None and known.due_at is None and known.answer is None and not execution.is_dry:
         # The code has gained the timeout since the wait started.
         yield from execution.recorder.record(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
@@ -67,26 +64,10 @@ def _begin(
 
 
 def _begin_new(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
-    """Start a wait that has no record, unless older code would put it in the place of one that newer code started."""
-    if open_call.is_main and (bypassed := execution.replay.bypassed_wait()):
-        raise diverge(execution, f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+    """Start a wait that has no record."""
+    check_new_wait(execution, open_call, call)
     execution.new_waits.add(call_id(call))
     execution.stop_if_dry()
-
-
-def _count_renames(execution: Execution, call: CallRecord) -> CallRecord:
-    """Return the record of a new wait. Park the job if its name changes in every execution, so that it never ends."""
-    last, generation = execution.history.last_wait, execution.job.generation
-    if last is None or call_id(last) not in execution.replay.unreached:
-        return call
-    renames = last.runs + 1 if last.generation == generation else 1
-    if renames > _RENAMES_MAX:
-        error = RuntimeError(
-            f"a wait has a new name in each execution ({last.name!r}, then {call.name!r}), so it starts again each "
-            "time; use a name without random values or the current time"
-        )
-        raise execution.park("error", error)
-    return replace(call, runs=renames, generation=generation)
 
 
 def _is_due(execution: Execution, call: CallRecord) -> bool:
