@@ -112,7 +112,7 @@ class JobScope(msgspec.Struct):
             raise
         finally:
             if open_call.is_cancelled:
-                execution.note_cancelled(open_call)
+                execution.note_cancelled(open_call, outcome=execution.last_seen)
             execution.running.discard(open_call)
             execution.replay.end(open_call)
 

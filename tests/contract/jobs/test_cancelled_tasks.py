@@ -11,6 +11,7 @@ import anyio
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed
+from journal.app.tasks import enclosing_timeouts
 from journal.ui import timeline
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
@@ -565,6 +566,53 @@ def test_task_outside_a_timeout_gets_as_far_in_the_replay(site: Site, app: App) 
         except* TimeoutError:
             await undo_car()
         await app.sleep_async("survey", 60)
+
+    job = trip.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["car", "undo car"])
+
+
+def test_saga_undoes_what_it_did_while_a_timeout_waited_for_an_effect(site: Site, app: App) -> None:
+    undo_car = site.async_effect("undo car")
+    has_expired, has_car = asyncio.Event(), asyncio.Event()
+
+    @app.effect
+    async def hotel() -> None:
+        enclosing_timeouts()[0].expire()  # The hour is over.
+        has_expired.set()
+        await has_car.wait()
+        raise NotPerformed
+
+    @app.step
+    async def find_car() -> None:
+        await has_expired.wait()
+
+    @app.effect(idempotent=True)
+    async def car() -> None:
+        if not has_car.is_set():
+            site.done.append("car")
+            asyncio.current_task().add_done_callback(lambda _: has_car.set())  # type: ignore[union-attr]  # in a task
+            raise ConnectionError  # The job is suspended before the timeout can end its block.
+
+    async def stay() -> None:
+        async with asyncio.timeout(3600):
+            await hotel()
+
+    @app.handler
+    async def trip(order: int) -> None:
+        booked = []
+
+        async def drive() -> None:
+            await find_car()
+            booked.append(await car())
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(stay())
+                group.create_task(drive())
+        except* TimeoutError:
+            if booked:
+                await undo_car()
 
     job = trip.submit(1, id="a")
     site.run()

@@ -213,6 +213,8 @@ class Execution:
 
     def reach(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
         """Note that the handler has made a call. If it cancelled the call before and went on, let it do so again."""
+        if open_call.is_cancelled and call_id(call) in self.replay.required:
+            raise Suspended  # Its task was cancelled before it began, so the handler must not go on as if it had seen it.
         open_call.call = call
         recorded = self.replay.reach(call_id(call))
         if (known := self.history.record_of(call)) and 0 < open_call.use <= known.hidden_uses:
@@ -227,7 +229,8 @@ class Execution:
 
     def _withhold(self, open_call: OpenCall, recorded: CallRecord) -> Steps[None]:
         """Wait until the handler cancels a call again. The timeouts that had expired do so now, however fast this is."""
-        rank = self.replay.outcomes.get(call_id(recorded), (recorded.outcome, math.inf))
+        # If the call's end was not recorded, the other branches may have got their outcomes before it.
+        rank = self.replay.outcomes.get(call_id(recorded), (recorded.outcome or math.inf, math.inf))
         # The cancellation had to wait for an attempt, which then proved not to have happened.
         was_refused = (
             open_call.is_async and recorded.kind == "effect" and recorded.runs > 0 and not open_call.is_protected
@@ -278,27 +281,26 @@ class Execution:
 
     def defers_cancellation(self, open_call: OpenCall) -> bool:
         """Note that a call is cancelled, and return whether it first has to pass its outcome to the handler."""
+        open_call.is_cancelled = True
         if not open_call.is_protected:
             return False
         try:
             self.check()
         except Suspended:  # The next execution gets the outcome.
             return False
-        open_call.is_cancelled = True
         self.note_cancelled(open_call)  # The task that has cancelled it may go on before it ends.
         open_call.wake()
         return True
 
-    def note_cancelled(self, open_call: OpenCall) -> None:
+    def note_cancelled(self, open_call: OpenCall, **fields: Any) -> None:
         """Make replays withhold a call that the handler has cancelled, if the handler goes on to another call."""
         call = open_call.call
         # If the call had an outcome, only this replay was slow. That must not overwrite what the job first saw.
         if call is None or call_id(call) in self.replay.outcomes:
             return
-        fields: dict[str, Any] = {
+        fields |= {
             "cancelled_after": nanoseconds(self.ctx.monotonic() - self.replay.started_at) or 1,
             "expired_timeouts": tuple(number for number, each in enumerate(open_call.timeouts) if each.has_expired),
-            "outcome": self.last_seen,
         }
         if call.kind == "wait":
             fields["answer"] = None  # The handler never saw a value that the wait may just have taken.
