@@ -17,11 +17,12 @@ class Branch:
     """A task or thread that an async handler has started. Its result stands for its last call, and for later branches.
 
     The handler's code in the branch has seen the outcomes of the earlier calls. `handles_error` is whether the branch
-    was started while the handler was handling an exception.
+    was started while the handler was handling an exception. `is_cancelled` is whether its task was asked to stop.
     """
 
     def __init__(self, parent: Branch | None, *, handles_error: bool) -> None:
         self.handles_error = handles_error
+        self.is_cancelled = False
         self._last: tuple[Execution, OpenCall] | None = None
         self._children: list[Branch] = []
         self._is_discarded = False
@@ -44,9 +45,15 @@ class Branch:
             child.discard()
 
     def discard_deferred(self) -> None:
-        """Note that a task's result is discarded, if its cancellation is waiting for a call."""
-        if self._last is not None and self._last[1].is_cancelled and self._last[1].is_protected:
-            Execution.hide(*self._last)
+        """Note that a task's result is discarded, if its cancellation waits for its call or for that of an inner task."""
+        if not self.is_cancelled:
+            return
+        if self._last is not None:
+            execution, open_call = self._last
+            if open_call.is_protected and open_call in execution.replay.open_calls:
+                execution.hide(open_call)
+        for child in self._children:
+            child.discard_deferred()
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call a function in a pool's thread, as this branch."""
@@ -84,6 +91,7 @@ class BranchTask(asyncio.Task[Any]):
     def cancel(self, *arguments: Any, **options: Any) -> bool:
         """Cancel the task, and note if that drops its result."""
         is_running = super().cancel(*arguments, **options)
+        self.branch.is_cancelled = is_running
         # A cancelled `gather` passes its `msg=` on to all its tasks, even the finished ones.
         is_gather = self._waiter is not None and "msg" in options
         # The `wait_for` of Python 3.11 waits with a `partial`, and drops the result if it is cancelled itself.

@@ -451,6 +451,26 @@ def test_replay_that_does_not_time_out_still_repeats_no_hidden_effect(
     assert (status(job), site.done) == (COMPLETED, ["transfer"])
 
 
+def test_retry_after_a_timeout_around_gather_repeats_no_effect_of_an_inner_task(
+    site: Site, app: App, deadline: Deadline, transfer: Any
+) -> None:
+    async def delegate() -> Any:
+        return await asyncio.create_task(transfer())
+
+    @app.handler
+    async def pay(order: int) -> Any:
+        with contextlib.suppress(TimeoutError):
+            async with deadline.asyncio():
+                await asyncio.gather(delegate())
+        answer = await delegate()
+        await app.sleep_async("survey", 60)
+        return answer
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.result(0), site.done) == ("paid", ["transfer"])
+
+
 def test_cancelling_a_finished_task_hides_nothing(site: Site, app: App) -> None:
     mail = site.async_effect("mail")
 
