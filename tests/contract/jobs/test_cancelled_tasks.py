@@ -637,3 +637,22 @@ def test_saga_undoes_what_it_did_while_a_timeout_waited_for_an_effect(site: Site
     job = trip.submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["car", "undo car"])
+
+
+def test_effect_that_timed_out_before_it_started_does_not_start_in_the_replay(site: Site, app: App) -> None:
+    ship, apologize = site.async_effect("ship"), site.async_effect("apologize")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        try:
+            async with asyncio.timeout(3600):
+                if not site.done:
+                    asyncio.get_running_loop().call_soon(enclosing_timeouts()[0].expire)  # The hour is over.
+                await ship()
+        except TimeoutError:
+            await apologize()
+        await app.sleep_async("survey", 60)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["apologize"])

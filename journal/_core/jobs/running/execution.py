@@ -252,6 +252,7 @@ class Execution:
         if was_refused:
             yield from self.replay.take_turn(open_call, rank)
             open_call.is_protected, open_call.call = False, None
+        if open_call.is_cancelled and not open_call.is_protected:
             raise Suspended  # The caller gets its cancellation instead.
 
     def take_turn(self, open_call: OpenCall, call: CallRecord) -> Steps[None]:
