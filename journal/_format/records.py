@@ -431,6 +431,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         value_hash: For a `submit` or `deliver`, the digest of the value's JSON.
         outer: The `callee_key` of an effect or step whose function or lookup has made this direct call. Such a record is
             only a link for erasure to follow, beside the call's own record.
+        changed_arguments: The names of the arguments that an effect has changed. Only `Job.retry` gets the job past it.
     """
 
     job: bytes
@@ -467,6 +468,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     checked_restore: int = 0
     value_hash: bytes = b""
     outer: bytes = b""
+    changed_arguments: tuple[str, ...] = ()
 
 
 class MessageRecord(Stored, frozen=True, tag=9):

@@ -118,6 +118,15 @@ def hide(values: Iterable[object], public: Iterable[object] = ()) -> None:
         secrets.update({text for text in found if len(text) >= _SECRET_CHARS_MIN})
 
 
+def are_different_secrets(first: object, second: object) -> bool:
+    """Return whether two values differ in the text that `hide` finds. Clients, which have no `==`, never do."""
+    if first is second or all(type(value).__eq__ is object.__eq__ for value in (first, second)):
+        return False
+    if type(first) is bytes:  # Its text is only its start.
+        return first != second
+    return list(_texts_in([first])) != list(_texts_in([second]))
+
+
 def _texts_in(values: Iterable[object]) -> Iterator[str]:
     """Yield the text of each part of some values, breadth first. This never calls `repr`, which can run a query."""
     parts: list[tuple[Any, bool]] = [(value, False) for value in values]

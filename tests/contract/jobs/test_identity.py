@@ -7,11 +7,14 @@ import itertools
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import pytest
+from pydantic import SecretStr
 
-from journal import Accepted, App, EffectFailedError, EffectUncertainError, NotPerformed, current_attempt
+from journal import Accepted, App, EffectFailedError, EffectUncertainError, NotPerformed, RetryAfter, current_attempt
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub
 
@@ -244,7 +247,8 @@ def test_reworded_argument_parks_the_job_until_match_is_deployed(site: Site, kin
     job = reworded(site, "ann Howdy", "bob Howdy", kind=kind, on_diverged=on_diverged)
     assert (status(job), site.done) == (DIVERGED, [])
     assert "the argument 'text'" in job.info().error
-    assert "match=['to']" in job.info().error
+    assert "only if it is the same call reworded, declare it with match=['to']" in job.info().error
+    assert "another call, which needs app.patched()" in job.info().error
 
     job = release(site, "ann Howdy", "bob Howdy", kind=kind, on_diverged=on_diverged, match=["to"])
     site.run()
@@ -524,11 +528,11 @@ def test_sent_argument_that_no_longer_fits_parks_the_job_until_it_does(site: Sit
 # Excluded arguments
 
 
-def rotating(site: Site, *tokens: str, **options: Any) -> Any:
+def rotating(site: Site, *tokens: Any, **options: Any) -> Any:
     app = site.deploy()
 
     @app.effect(exclude=["token", "client"], **options)
-    def revoke(token: str, client: object) -> None:
+    def revoke(token: Any, client: object) -> None:
         site.done.append(token)
 
     @app.handler
@@ -552,6 +556,21 @@ def test_calls_that_differ_only_in_an_excluded_string_need_match(site: Site) -> 
     assert "secret-" not in repr(site.admin.job("rotate", "a"))
 
 
+@pytest.mark.parametrize(
+    "make",
+    [lambda n: SecretStr(str(n)), lambda n: bytes(2_000 + n), lambda n: UUID(int=n), lambda n: {"token": str(n)}],
+    ids=["SecretStr", "bytes", "UUID", "dict"],
+)
+def test_calls_that_differ_only_in_another_kind_of_secret_need_match(site: Site, make: Any) -> None:
+    job = rotating(site, make(1), make(1), make(2))
+    site.run()
+    assert (job.info().status, site.done) == ("parked", [make(1), make(1)])
+
+    job = rotating(site, make(1), make(1), make(2), match=["token"])
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, [make(1), make(1), make(2)])
+
+
 @pytest.mark.parametrize("match,end", [(None, COMPLETED), (["token"], DIVERGED)])
 def test_replay_compares_an_excluded_argument_only_if_match_names_it(site: Site, match: Any, end: Any) -> None:
     rotating(site, "secret-1", "secret-1", match=match)
@@ -560,6 +579,158 @@ def test_replay_compares_an_excluded_argument_only_if_match_names_it(site: Site,
     site.run()
 
     assert (status(job), site.done) == (end, ["secret-1", "secret-1"])
+
+
+# Modified arguments
+
+
+def draining(site: Site, *, is_fixed: bool, outcome: Any = None) -> Any:
+    app = site.deploy()
+
+    @app.effect
+    def send_next(queue: list[str]) -> None:
+        if is_fixed:
+            queue = queue.copy()
+        site.done.append(queue.pop())
+        if outcome:
+            raise outcome
+
+    @app.handler
+    def drain(queue: list[str]) -> None:
+        for _ in range(3):
+            send_next(queue)
+            if is_fixed:
+                queue.pop()
+            app.sleep("pause", 1)
+
+    return drain.submit(["a", "b", "c"], id="a")
+
+
+def test_effect_that_modifies_an_argument_parks_the_job_until_it_makes_a_copy(site: Site) -> None:
+    job = draining(site, is_fixed=False)
+    site.run()
+    assert (status(job), site.done) == (("parked", "error"), ["c"])
+    assert "the argument 'queue' changed while effect 'send_next' ran" in job.info().error
+
+    job = draining(site, is_fixed=True)
+    job.retry()
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["c", "b", "a"])
+
+
+def test_retry_does_not_send_a_modified_argument(site: Site) -> None:
+    job = draining(site, is_fixed=False, outcome=RetryAfter(0))
+    site.run()
+
+    assert (status(job), site.done) == (("parked", "error"), ["c"])
+
+
+@pytest.mark.lmdb
+def test_crash_does_not_get_a_job_past_a_modified_argument(site: Site, app: App, tmp_path: Path) -> None:
+    def declare(app: App) -> Any:
+        @app.effect
+        def send_next(queue: list[str]) -> None:
+            site.done.append(queue.pop())
+
+        @app.handler
+        def drain(queue: list[str]) -> None:
+            send_next(queue)
+            if not (tmp_path / "copy").exists():
+                app.journal.backup(tmp_path / "copy")  # This is what a crash would leave.
+            send_next(queue)
+
+        return drain.submit(["a", "b"], id="a")
+
+    declare(app)
+    site.run()
+    site.location = tmp_path / "copy"
+    job = declare(site.deploy())
+    site.app.journal.confirm_restored()
+    site.run()
+
+    assert (status(job), site.done) == (("parked", "error"), ["b"])
+
+
+def test_step_that_modifies_an_argument_runs_again_once_it_returns_the_value(site: Site, app: App) -> None:
+    gift, is_fixed = site.async_effect("gift"), False
+
+    @app.step
+    async def enrich(order: dict[str, bool]) -> dict[str, bool]:
+        if is_fixed:
+            return order | {"vip": True}
+        order["vip"] = True
+        return {}
+
+    @app.handler
+    async def fulfil(order: dict[str, bool]) -> None:
+        order |= await enrich(order)
+        if order.get("vip"):
+            await gift()
+
+    job = fulfil.submit({}, id="a")
+    site.run()
+    assert (status(job), site.done) == (("parked", "error"), [])
+
+    is_fixed = True
+    job.retry()
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["gift"])
+
+
+# Deliveries, restores and retention
+
+
+def test_equal_deliveries_of_a_handler_each_arrive_once(site: Site, app: App) -> None:
+    @app.handler
+    def count(_: int) -> list[Any]:
+        return [app.wait_for("vote", timeout=600, default=None) for _ in range(3)]
+
+    @app.handler
+    def vote(_: int) -> list[bool]:
+        answers = [count.job("a").deliver("vote", 1) for _ in range(2)]
+        app.sleep("later", 60)
+        return answers
+
+    counter, voter = count.submit(1, id="a"), vote.submit(1, id="a")
+    site.run()
+
+    assert (voter.result(), counter.result()) == ([True, True], [1, 1, None])
+
+
+@pytest.mark.lmdb
+def test_idempotency_key_stays_with_its_arguments_after_a_restore_and_retention(site: Site, tmp_path: Path) -> None:
+    def payroll(*names: str, job_id: str = "a") -> Any:
+        app = site.deploy(retention=timedelta(days=1), forget_after=timedelta(days=2))
+
+        @app.effect(idempotent=True)
+        def pay(name: str) -> None:
+            site.done.append((name, current_attempt().idempotency_key))
+
+        @app.handler
+        def pay_all(_: int) -> None:
+            for name in names:
+                pay(name)
+            app.sleep("report", timedelta(days=7))
+
+        return pay_all.submit(1, id=job_id)
+
+    payroll("ann", "bob")
+    site.app.journal.backup(tmp_path / "copy")
+    site.recover()
+    site.location = tmp_path / "copy"
+    job = payroll("bob", "ann")
+    site.app.journal.confirm_restored()
+    for days in (0, 3, 5):  # Retention must keep the calls of a job that is still waiting.
+        site.recover(after=days * 86_400)
+    ann, bob = site.done[:2]
+    assert (status(job), site.done) == (COMPLETED, [ann, bob, bob, ann])
+
+    payroll(job_id="b")  # The last ID of a stream is never forgotten.
+    for _ in range(3):
+        site.recover(after=8 * 86_400)
+    payroll("eve")
+    site.recover()
+    assert len({key for _, key in site.done}) == len(set(site.done)) == 3
 
 
 # Uncertain effects

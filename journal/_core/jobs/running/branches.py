@@ -81,6 +81,7 @@ class OpenCall(Sleeper, kw_only=True):
         notes: The `JobRecorder.notes` at the moment of the call.
         is_hidden: Whether a cancelled `gather` or `to_thread` keeps the call's outcome from the handler.
         use: For an effect, how many calls with its key the execution has made, up to this one.
+        changed_arguments: The names of the arguments that changed while the call's function ran.
     """
 
     is_main: bool
@@ -97,6 +98,7 @@ class OpenCall(Sleeper, kw_only=True):
     notes: Sequence[object] = ()
     is_hidden: bool = False
     use: int = 0
+    changed_arguments: tuple[str, ...] = ()
 
 
 class Missing(msgspec.Struct, frozen=True):

@@ -18,7 +18,7 @@ from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.history import may_have_acted
 from journal._core.jobs.running.matching import Identity, digests_of
 from journal._core.jobs.running.path import check_call, check_path
-from journal._core.jobs.running.recording import Update
+from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
@@ -308,6 +308,12 @@ class EffectInJob(AppCall):
         self._has_run = isinstance(result, Receipt)
         execution.note_started(self._open_call, self.spec, self.permit)
         return result
+
+    def commit_success(self, write: Write) -> Steps[Any]:
+        """Commit the outcome, even if the claim is lost. A crash must not separate it from a change of an argument."""
+        if changed := self._open_call.changed_arguments:
+            return Recorder(self.app, self.call.ctx).record(self._record, write, changed_arguments=changed)
+        return super().commit_success(write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""

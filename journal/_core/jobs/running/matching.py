@@ -36,7 +36,7 @@ class Identity(msgspec.Struct):
     Attributes:
         values: The compared arguments that are stored, as they read back.
         digests: The fingerprints of the other compared arguments.
-        excluded: The excluded strings and integers, unless the function has `match=`.
+        excluded: The excluded arguments, unless the function has `match=`.
         load: Decodes the stored JSON of a parameter with its current annotation.
         digest: The digest of all compared arguments. `Matcher.key_for` sets it.
     """

@@ -3,6 +3,7 @@
 - The code still declares every effect and step that the job has called.
 - A new call of an effect or step follows the recorded calls of its function, so it is not one of them with other
   arguments. `matching` decides which calls are equal.
+- No effect or step has changed its arguments, which a replay would not do.
 - A new effect, or the job's end, follows every effect that may have happened.
 - A new wait neither bypasses one that newer code has started, nor has another name in each execution.
 
@@ -29,7 +30,7 @@ from journal._core.jobs.running.retries import back_off, fail
 from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import AS_NEW, CallRecord, Divergence
 from journal._store import digest
-from journal._support.redaction import error_text
+from journal._support.redaction import are_different_secrets, error_text
 
 _RENAMES_MAX: Final = 4
 """How many executions in a row may start a new wait in place of the last one. A deployment can cause one of them."""
@@ -52,6 +53,8 @@ def check_call(
     """Park the job unless it may make a call of an effect or step. `identity` is `None` with `once_per`."""
     yield from check_cancelled(execution, open_call, call)
     known = execution.history.record_of(call)
+    if known and known.changed_arguments and known.generation == execution.job.generation:
+        raise reject_changed_argument(execution, spec, known.changed_arguments)
     if identity is not None:
         _check_excluded(execution, identity)
     if call.kind == "step":
@@ -69,8 +72,7 @@ def check_call(
 def _check_excluded(execution: Execution, identity: Identity) -> None:
     """Park the job if only an excluded value tells two calls apart. A replay could give one the result of the other."""
     first = execution.matcher.excluded[identity.name, identity.digest]
-    if first != identity.excluded:
-        names = sorted({name for name, _ in first.items() ^ identity.excluded.items()})
+    if names := [name for name, value in identity.excluded.items() if are_different_secrets(first[name], value)]:
         error = RuntimeError(
             f"two calls of {identity.name!r} differ only in the excluded {_describe_arguments(names)}; "
             "declare it with match=[...], listing the arguments that tell its calls apart, even excluded ones"
@@ -116,7 +118,8 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
         problem = (
             f"with another value for the {_describe_arguments(changed)} than a recorded call; "
             "values that can vary belong in a step; to resume this job, restore the value, "
-            f"or if these may differ, declare it with match={unchanged!r}; "
+            f"or only if it is the same call reworded, declare it with match={unchanged!r}; "
+            "match= would skip another call, which needs app.patched() or a choice that a step has recorded; "
             "or retry the job with accept_changes=True if it is the same call, or with 'as-new' to run it too"
         )
     else:
@@ -282,6 +285,16 @@ def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
         "or retry with accept_changes=True to keep the first one"
     )
     return execution.park("diverged", error)
+
+
+def reject_changed_argument(execution: Execution, spec: CallSpec, names: Sequence[str]) -> Suspended:
+    """Park the job because a function has changed some of its arguments."""
+    error = RuntimeError(
+        f"the {_describe_arguments(names)} changed while {spec.kind} {spec.name!r} ran, which a replay would not "
+        "repeat; copy it inside the function, or before the call if another branch changes it; if the handler needs "
+        "the new value, compute it there or return it from a step; only then retry the job"
+    )
+    return execution.park("error", error)
 
 
 def reject_sent_argument(execution: Execution, call: CallRecord, name: str) -> Suspended:

@@ -14,7 +14,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.matching import Identity, digests_of
 from journal._core.jobs.running.path import check_call
 from journal._core.jobs.running.retries import Budget, is_permanent, retry_call
-from journal._core.requests import CallbackError, Steps
+from journal._core.requests import CallbackError, Steps, Suspended
 from journal._format.records import StepRecord
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
@@ -143,7 +143,9 @@ class StepInJob:
         execution.note_started(self._open_call, self._spec, self._permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
-        """Commit the result together with the call."""
+        """Commit the result together with the call. A step that has changed an argument has to run again."""
+        if self._open_call.changed_arguments:
+            raise Suspended
         return self._execution.recorder.record(self._record, write, runs=0, error=None)
 
     def may_cancel(self) -> bool:
