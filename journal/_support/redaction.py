@@ -216,7 +216,7 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
     most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8.
     """
     name = type(error).__name__
-    text = mask_credentials(safe_str(error)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
+    text = mask_credentials(_message(error, redact)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
     if any(type(one).__module__.startswith("journal.") for one in (error, error.__cause__)):
         # The path of a rejected value is for the caller only, because its map keys may be content.
         text = re.sub(r"\$(?:\.[\w-]+|\[[\d.]+\])+", lambda path: re.sub(r"\.[\w-]+", "[...]", path[0]), text)
@@ -227,6 +227,13 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
             text = ""
     # Truncate last, because the patterns might not match a truncated credential.
     return (f"{name}: {text}" if text else name).encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
+
+
+def _message(error: BaseException, redact: Callable[[str], str] | None) -> str:
+    if isinstance(error, BaseExceptionGroup):
+        members = (error_text(member, redact) for member in error.exceptions[:_CHAINED_ERRORS_MAX])
+        return f"{error.message} ({'; '.join(members)})"
+    return safe_str(error)
 
 
 def traceback_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
