@@ -85,7 +85,7 @@ class EventLog:
                     break
                 if type(record) in (JobRecord, MessageRecord) and getattr(record, "error", None):
                     break
-                if type(record) is CallRecord and record.hidden_uses:
+                if type(record) is CallRecord and (record.hidden_uses or record.kind == "cleanup"):
                     break
             else:
                 return

@@ -43,6 +43,7 @@ APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
     ("durability/job", "expired"): ("info", "job_expired"),
     ("durability/call", None): ("info", "call_recorded"),
     ("durability/call", "hidden"): ("warning", "result_hidden"),
+    ("durability/call", "cancelled"): ("warning", "call_cancelled"),
     ("durability/event", None): ("info", "event_delivered"),
     ("durability/event", "expired"): ("info", "wait_expired"),
     ("durability/event", "rejected"): ("warning", "event_rejected"),
@@ -173,6 +174,8 @@ def _call_fields(call: records.CallRecord) -> dict[str, Any]:
         fields.update(
             outcome="hidden", reason="a timeout around gather() or to_thread() hid the result from the handler"
         )
+    if call.kind == "cleanup":
+        fields.update(outcome="cancelled", reason=f"{call.name!r} raised Cancelled, and did nothing")
     return fields
 
 

@@ -577,7 +577,7 @@ def test_handlers_own_wait_gets_cancelled_rather_than_a_background_task(shop: Sh
 
 
 @pytest.mark.slow
-def test_one_thread_gets_cancelled_and_not_before_the_effect_of_another_is_certain(shop: Shop) -> None:
+def test_thread_gets_cancelled_not_before_the_effect_of_another_is_certain(shop: Shop) -> None:
     app, is_waiting = shop.app, threading.Event()
 
     def approve() -> None:
@@ -606,6 +606,100 @@ def test_one_thread_gets_cancelled_and_not_before_the_effect_of_another_is_certa
     Admin(app.journal).resolve(record.key, Accepted(None), expected_position=record.position, **BY)
     shop.run()
     assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how,during", [("gather", "wait"), ("collect", "effect"), ("group", "wait")])
+def test_every_task_finishes_its_cleanup(shop: Shop, how: str, during: str) -> None:
+    app, both_reserve = shop.app, asyncio.Barrier(2)
+
+    @app.effect
+    async def reserve(part: str) -> None:
+        await both_reserve.wait()
+        if during == "effect":
+            await job.cancel_async()
+
+    async def book(part: str) -> None:
+        await reserve(part)
+        try:
+            await shop.do_async(f"ask {part}")
+            await app.wait_for_async(part)
+        finally:
+            await app.sleep_async(f"cool off {part}", 60)
+            await shop.do_async(f"release {part}")
+
+    @app.handler(on_cancel="raise")
+    async def trip(_: int) -> None:
+        if how == "group":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(book("car"))
+                group.create_task(book("hotel"))
+        else:
+            await asyncio.gather(book("car"), book("hotel"), return_exceptions=how == "collect")
+
+    job = trip.submit(0, id="1")
+    app.recover()
+    job.cancel()
+    shop.run()
+
+    released = sorted(action for action in shop.done if action.startswith("release"))
+    assert (status(job), released) == (("cancelled", ""), ["release car", "release hotel"])
+
+
+@pytest.mark.slow
+def test_every_waiting_thread_gets_cancelled(shop: Shop) -> None:
+    def book(part: str) -> None:
+        try:
+            shop.app.wait_for(part)
+        finally:
+            shop.do(f"release {part}")
+
+    @shop.app.handler(on_cancel="raise")
+    def trip(_: int) -> None:
+        with ThreadPoolExecutor() as pool:
+            for part in ("car", "hotel"):
+                pool.submit(contextvars.copy_context().run, book, part)
+        shop.app.sleep("replay", 60)
+
+    job = trip.submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+
+    assert (status(job), sorted(shop.done)) == (("cancelled", ""), ["release car", "release hotel"])
+
+
+@pytest.mark.parametrize("during", ["work", "retry"])
+def test_refused_call_is_logged_and_the_cleanup_can_make_it(shop: Shop, during: str, caplog: Any) -> None:
+    @shop.app.handler(on_cancel="raise")
+    def edit(_: int) -> None:
+        try:
+            shop.do("work")
+            shop.do("unlock")
+        except Cancelled:
+            shop.do("unlock")
+            raise
+
+    job = edit.submit(0, id="1")
+    shop.before = {"work": job.cancel} if during == "work" else {"unlock": raising(NotPerformed())}
+    shop.app.recover()
+    job.cancel()
+    shop.run()
+
+    assert (status(job), shop.done) == (("cancelled", ""), ["work", "unlock"])
+    assert caplog.text.count("call_cancelled") == 1
+    assert "'do' raised Cancelled" in repr(Admin(shop.app.journal).job("edit", "1").timeline)
+
+
+def test_error_of_a_job_names_the_members_of_a_group(shop: Shop) -> None:
+    @shop.app.handler(permanent=ValueError)
+    def pay(_: int) -> None:
+        raise ExceptionGroup("all", [ValueError("sold out"), ExceptionGroup("inner", [ValueError("closed")])])
+
+    job = pay.submit(0, id="1")
+    shop.run()
+
+    assert job.info().error == "ExceptionGroup: all (ValueError: sold out; ExceptionGroup: inner (ValueError: closed))"
 
 
 @pytest.mark.parametrize("is_random", [False, True])

@@ -322,6 +322,16 @@ class Replay:
             self._check()
             yield from self._hold_back(open_call)
 
+    def wait_until_last(self, open_call: OpenCall) -> Steps[None]:
+        """Block a call that has a `cleanup` until it is cancelled, or the branches are idle and only such calls are left."""
+        self.block(open_call, Wait(reason="sleep"))
+        while open_call.can_block and not open_call.is_cancelled:
+            self._check()
+            if self.is_poller(open_call) and self.is_idle(open_call):
+                break
+            yield Block(open_call, _CHECK_SECONDS)
+        self.unblock(open_call)
+
     def _hold_back(self, open_call: OpenCall) -> Steps[None]:
         with self._lock:
             self._held_back.add(open_call)
@@ -364,11 +374,15 @@ class Replay:
     def is_poller(self, open_call: OpenCall) -> bool:
         """Return whether a blocked call is the one that looks for changes on behalf of all."""
         with self._lock:
-            return next(iter(self.blocked), None) is open_call
+            return self._poller() is open_call
+
+    def _poller(self) -> OpenCall | None:
+        waits = (open_call for open_call in self.blocked if open_call.cleanup is None)
+        return next(itertools.chain(waits, self.blocked), None)
 
     def _wake_poller(self) -> None:
-        if self.blocked:
-            next(iter(self.blocked)).wake()
+        if poller := self._poller():
+            poller.wake()
 
     def is_busy(self) -> bool:
         """Return whether a call is in progress that is not blocked."""

@@ -411,8 +411,10 @@ class Execution:
         """Return whether a call or timer is in progress that the end of the handler does not drop, as it does a wait."""
         if self.replay.waits_for_timer():
             return True
-        waits = self.replay.blocked.copy().values()
-        return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits)
+        waits = self.replay.blocked.copy()
+        if self.is_cancelled and any(call.cleanup or call.handles_error for call in waits):  # A branch has to clean up.
+            return True
+        return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits.values())
 
     def finish(self, result: bytes | None) -> Steps[Ending]:
         """Drop the remaining waits, wait for the running calls, and return how the execution has ended."""

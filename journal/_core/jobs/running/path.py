@@ -188,19 +188,21 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
     A call that has its outcome or may have happened never raises it. A recorded wait does so in `offer_cancellation`.
     While the handler handles an exception, only a wait raises it, because any other call may be undoing an effect.
     """
-    if execution.job.cancellation is None or execution.is_cancelled:
+    if execution.job.cancellation is None:
         return
-    history = execution.history
+    history, may_be_cleanup = execution.history, execution.is_cancelled
     number = execution.count_use(("cleanup", call_id(call)))
     key = encode_key((call.kind, digest(call.key).hex(), number))
     cleanup = execution.new_call(open_call, "cleanup", key, call.name)
     if history.record_of(cleanup):
         open_call.is_protected = True
         yield from _raise_cancelled(execution, open_call, cleanup)
+    if may_be_cleanup:
+        return
     known = history.record_of(call)
     if history.cleanup and known is None:  # It was not made before the cancellation, which has to come first.
         yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
-    if history.cleanup or call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
+    if call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
         return
     if open_call.handles_error and call.kind != "wait":
         return
@@ -210,13 +212,17 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
 
 
 def offer_cancellation(execution: Execution, open_call: OpenCall) -> Steps[None]:
-    """Raise `Cancelled` if the job has to clean up, this call may raise it, and no other call does."""
-    if open_call.cleanup is not None and not execution.is_cancelled:
+    """Raise `Cancelled` if the job has to clean up, and this call may raise it."""
+    if open_call.cleanup is not None:
         yield from _raise_cancelled(execution, open_call, open_call.cleanup)
 
 
 def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRecord) -> Steps[None]:
-    """Let the handler see all that happened before its cleanup. Then raise `Cancelled`, unless another call has."""
+    """Let the handler see all that happened before its cleanup. Then raise `Cancelled`.
+
+    If another call raises it first, this one waits until nothing else is left to do. So a `TaskGroup` cancels it
+    instead, and does not interrupt one branch's cleanup because that of another has ended.
+    """
     replay, history, name = execution.replay, execution.history, call_id(cleanup)
     is_new = history.record_of(cleanup) is None
 
@@ -225,13 +231,17 @@ def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRec
         is_recorded = other.call is not None and other.cleanup is None
         return not execution.is_cancelled and (is_recorded or other.is_main)
 
+    if is_new and history.cleanup:
+        yield from replay.wait_until_last(open_call)
     yield from replay.catch_up(open_call, name)
     yield from _reach_required(execution, open_call, "clean up", until=name)
     if is_new:
         yield from replay.wait_for_calls(open_call, goes_first)
     yield from replay.take_turn(open_call, replay.outcomes.get(name, (math.inf, math.inf, 0)))
     execution.check()
-    if (open_call.is_cancelled and is_new) or execution.count_use(errors.Cancelled):
+    if not open_call.is_cancelled and execution.count_use(errors.Cancelled) and is_new:
+        yield from replay.wait_until_last(open_call)
+    if open_call.is_cancelled and is_new:
         replay.give_way(open_call)
         return
     open_call.is_protected = True  # From here on, cancelling the task must not hide the exception.
