@@ -191,11 +191,13 @@ def pause_key(kind: str, name: str) -> bytes:
 
 
 def count_key(limit: str, value: bytes = b"") -> bytes:
-    """Return the key of a count. `value` is the fingerprint of a `by` value.
-
-    The empty name is that of the counts of functions without limits. Their `value` is the function's name.
-    """
+    """Return the key of a count. `value` is the fingerprint of a `by` value."""
     return name_key(limit) + value
+
+
+def call_count_key(function: str, encoded_key: bytes) -> bytes:
+    """Return the key of the count that a call without limits has for `RetryAfter`. Its limit's name is empty."""
+    return count_key("", name_key(function) + digest(encoded_key))
 
 
 def split_count_key(count: bytes) -> tuple[str, bytes]:

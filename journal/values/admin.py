@@ -304,7 +304,7 @@ class Pause(msgspec.Struct, _Response, frozen=True):
 class LimitStatus(msgspec.Struct, _Response, frozen=True):
     """How busy a limit from `App.limit` is, as `Admin.status` lists it in `limits`.
 
-    A function that has no limit is listed too, under its own name, while it is held back because it raised
+    A function that has no limit is listed too, under its own name, while one of its calls waits because it raised
     `RetryAfter`.
 
     Attributes:

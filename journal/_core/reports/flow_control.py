@@ -30,24 +30,22 @@ def limit_statuses(store: Any, workers: Iterable[WorkerRow], now: int) -> list[L
     declared = {name: Bounds(*bounds) for worker in workers for name, *bounds in worker.limits}
     found, start = [], b""
     while rows := first_rows(store, LIMITS, PAGE_RECORDS, start):
-        name = keys.split_count_key(rows[0].record.count)[0]
-        prefix = LIMITS + keys.count_key(name)
+        name, value = keys.split_count_key(rows[0].record.count)
+        prefix = keys.count_key(name)
         bounds = declared.pop(name, None)
-        counts = [LimitState(row.record.count, row, bounds, now) for row in rows if row.key.startswith(prefix)]
-        if name:
-            found.append(_limit_status(store, name, counts, keys.count_key(name)))
-        else:  # These are functions that a `RetryAfter` holds.
-            for count in counts:
-                function = keys.split_count_key(count.key)[1].decode()
-                found.append(_limit_status(store, function, [count], None))
-        start = prefix_end(prefix)
+        if not name:  # The calls that a `RetryAfter` holds are listed under their function.
+            name = keys.split_count_key(value)[0]
+            prefix += keys.count_key(name)
+        counts = [LimitState(row.record.count, row, bounds, now) for row in rows if row.key.startswith(LIMITS + prefix)]
+        found.append(_limit_status(store, name, counts, prefix))
+        start = prefix_end(LIMITS + prefix)
     found += [LimitStatus(name, bounds.concurrency or None, _rate(bounds)) for name, bounds in declared.items()]
     return sorted(found, key=lambda limit: limit.name)
 
 
-def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes | None) -> LimitStatus:
-    """Sum up the first counts of a limit. `prefix` selects all of them, unless there is only one."""
-    if prefix is None or len(counts) < PAGE_RECORDS:
+def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes) -> LimitStatus:
+    """Sum up the first counts of a limit. `prefix` selects all of them."""
+    if len(counts) < PAGE_RECORDS:
         lines = [count.key for count in counts if count.has_waiters]
         total = len(lines)
     else:
@@ -56,7 +54,7 @@ def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes
     waiting = sum(store.count(keys.waiters_prefix(keys.Topic.LIMIT + line)) for line in lines[:_LINES_MAX])
     waiting += max(total - _LINES_MAX, 0)
     held_until = max(count.held_until for count in counts)
-    is_full = any(count.room() <= 0 for count in counts if prefix is None or is_shared(count.key))
+    is_full = any(count.room() <= 0 for count in counts if is_shared(count.key))
     return LimitStatus(
         name=name,
         concurrency=counts[0].bounds.concurrency or None,

@@ -134,7 +134,7 @@ def describe(record: records.AppRecord, *, with_content: bool = False) -> dict[s
             fields["last_tick"] = record.last_tick or None
         case records.LimitRecord():
             name, value = split_count_key(record.count)
-            fields = {"limit": name, "by": value.hex() or None} if name else {"function": value.decode()}
+            fields = {"limit": name, "by": value.hex() or None} if name else {"function": split_count_key(value)[0]}
             fields["held_until"] = record.held_until or None
         case _:
             assert_never(record)

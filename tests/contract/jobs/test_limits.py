@@ -270,7 +270,9 @@ def test_direct_call_waits_for_a_slot(site: Site, app: App) -> None:
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
 @pytest.mark.parametrize("has_limit", [False, True])
-def test_retry_after_holds_every_caller_and_uses_no_attempt(site: Site, app: App, kind: str, has_limit: bool) -> None:
+def test_retry_after_holds_the_limit_or_else_the_call_and_uses_no_attempt(
+    site: Site, app: App, kind: str, has_limit: bool
+) -> None:
     answers = Stub(RetryAfter(30), RetryAfter(timedelta(0)), None)
     limit = app.limit("provider", concurrency=5) if has_limit else None
 
@@ -280,7 +282,44 @@ def test_retry_after_holds_every_caller_and_uses_no_attempt(site: Site, app: App
 
     jobs = calling(site, kind, send, 1, 2, limit=limit, retry=Retry(attempts=1))
     site.run()
-    assert (site.done, list(map(status, jobs))) == ([0, 30, 31, 31], [COMPLETED] * 2)
+    expected = [0, 30, 31, 31] if has_limit else [0, 0, 1, 30]
+    assert (site.done, list(map(status, jobs))) == (expected, [COMPLETED] * 2)
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_one_hosts_retry_after_does_not_stop_other_hosts(site: Site, app: App, is_nested: bool) -> None:
+    sockets = app.limit("sockets", concurrency=20)
+
+    @app.effect(once_per=lambda host: host, limit=[sockets, app.limit("host", concurrency=3).by(lambda host: host)])
+    def post(host: str) -> None:
+        if host == "angry":
+            raise RetryAfter(DAY)
+
+    @app.step(once_per=lambda host: host, limit=sockets)
+    def notify(host: str) -> None:
+        post(host)
+
+    send = notify if is_nested else post
+    with pytest.raises(RetryAfter):
+        send("angry")
+    job = app.handler(name="webhook")(lambda host: send(host)).submit("calm", id="1")
+    site.recover()
+    assert status(job) == COMPLETED
+
+
+def test_shorter_retry_after_does_not_end_a_longer_one(site: Site) -> None:
+    app = site.deploy(wait_timeout=0)
+
+    @app.effect(once_per=lambda delay: delay, limit=app.limit("provider", concurrency=2))
+    def send(delay: int) -> None:
+        if delay == 1:
+            with pytest.raises(RetryAfter):
+                BackgroundCall(lambda: send(60)).result()
+        raise RetryAfter(delay)
+
+    with pytest.raises(RetryAfter):
+        send(1)
+    assert site.admin.status().limits[0].held_until == site.clock() + 60 * 10**9
 
 
 def test_retry_after_holds_only_its_by_value(site: Site, app: App) -> None:
@@ -309,14 +348,16 @@ def test_retry_after_from_a_lookup_proves_nothing(site: Site, app: App, last: An
     assert (status(job), send.count) == (end, 1)
 
 
-def test_retry_after_in_a_direct_call_holds_later_calls(site: Site) -> None:
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_retry_after_in_a_direct_call_holds_only_that_call(site: Site, kind: str) -> None:
     app = site.deploy(wait_timeout=0)
     answers = Stub(RetryAfter(30), "sent")
-    send = app.effect(name="send", once_per=lambda order: order)(lambda order: answers())
+    send = getattr(app, kind)(name="send", once_per=lambda order: order)(lambda order: answers())
     with pytest.raises(RetryAfter):
         send(1)
     with pytest.raises(LimitExceededError, match="send"):
-        send(2)
+        send(1)
+    assert send(2) == "sent"
     site.clock.advance(30)
     assert send(1) == "sent"
 
@@ -494,20 +535,6 @@ def test_direct_call_does_not_overtake_a_job_that_no_worker_has_woken(site: Site
 
     with pytest.raises(LimitExceededError):
         send(3)
-
-
-def test_retry_after_holds_a_step_before_the_server_is_asked_again(
-    cluster: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(permits, "POLL_SECONDS", DAY)
-    body = Stub(RetryAfter(60))
-    quote = cluster.deploy(wait_timeout=0).step(name="quote", once_per=lambda order: order)(lambda order: body())
-    with pytest.raises(RetryAfter):
-        quote(1)
-
-    with pytest.raises(LimitExceededError):
-        quote(2)
-    assert body.count == 1
 
 
 @pytest.mark.parametrize("has_limit", [False, True])

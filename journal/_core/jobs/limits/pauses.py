@@ -40,11 +40,11 @@ def set_paused(
 
 def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
     """Return the writes that end every `RetryAfter` that holds an effect, and wake the first jobs in line."""
-    limits = read_saved_effects(reader)[effect].limits
-    wanted = [keys.count_key("", effect.encode())]
-    for limit in limits:
-        prefix = keys.LIMITS + keys.count_key(limit)
-        rows = store.scan_valid(reader, prefix, store.prefix_end(prefix))
+    prefixes = [keys.count_key(limit) for limit in read_saved_effects(reader)[effect].limits]
+    prefixes.append(keys.count_key("", keys.count_key(effect)))
+    wanted = []
+    for prefix in prefixes:
+        rows = store.scan_valid(reader, keys.LIMITS + prefix, store.prefix_end(keys.LIMITS + prefix))
         wanted += [row.record.count for row in rows if row.record.held_until > now]
     counts = LimitStates(reader, now)
     held = [count for count in counts.load(wanted) if count.held_until]

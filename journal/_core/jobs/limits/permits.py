@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
-from journal._core.jobs.limits.limits import LimitStates, counts_for, has_just_joined
-from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
+from journal._core.jobs.limits.limits import LimitStates, counts_for, has_just_joined, is_shared
+from journal._core.jobs.model.declarations import AppContext, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
 from journal._core.requests import Read, Steps, Suspended
@@ -15,11 +15,10 @@ from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
+from journal._support.marks import is_nested
 from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
-
-_FUNCTION_COUNTS: Final = LIMITS + keys.count_key("")
 
 
 class Delayed(Suspended):
@@ -38,12 +37,12 @@ class Delayed(Suspended):
         self.is_reserved = is_reserved
 
     def limit_name(self) -> str:
-        """Return the name of the limit, or an empty string if the function itself is paused or held."""
+        """Return the name of the limit, or an empty string if the call is paused, or is held without a limit."""
         return keys.split_count_key(self.count)[0] if self.count else ""
 
 
 class Permit:
-    """Takes and releases the counts of one call. A function without limits has a count of its own, for `RetryAfter`.
+    """Takes and releases the counts of one call. A call without limits has a count of its own, for `RetryAfter`.
 
     Attributes:
         since: When the call first asked for its counts, which is its place in line.
@@ -51,12 +50,19 @@ class Permit:
     """
 
     def __init__(
-        self, app: AppContext, spec: CallSpec, arguments: Callable[[], Any], job: bytes = b"", since: int = 0
+        self,
+        app: AppContext,
+        spec: CallSpec,
+        key: bytes,
+        arguments: Callable[[], Any],
+        job: bytes = b"",
+        since: int = 0,
     ) -> None:
         self.since = since
         self.was_delayed = False
         self._app = app
         self._spec = spec
+        self._key = key
         self._arguments = arguments
         self._job = job
         self._counts: tuple[bytes, ...] = ()
@@ -69,7 +75,7 @@ class Permit:
         if self._spec.limits:
             self._counts = counts_for(self._app.ctx, self._spec.limits, self._arguments())
         else:
-            self._counts = (keys.count_key("", self._spec.name.encode()),)
+            self._counts = (keys.call_count_key(self._spec.name, self._key),)
         return self._counts
 
     def guards(self) -> dict[bytes, int] | None:
@@ -116,19 +122,12 @@ class Permit:
 
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
-        if self._spec.limits or (yield from self._may_be_held()):
+        if self._spec.limits or (
+            yield Read(partial(first_rows, prefix=LIMITS + self.counts()[0], limit=1), basis=set())
+        ):
             yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
-
-    def _may_be_held(self) -> Steps[bool]:
-        """Return whether a function without limits may be held. A remote store is asked once per poll interval."""
-        app = self._app
-        started = app.ctx.monotonic()
-        if not app.ctx.store.is_remote or started >= app.holds_read_at + POLL_SECONDS:
-            app.holds_read_at = started
-            app.held_functions = yield Read(_held_functions, basis=set())
-        return self.counts()[0] in app.held_functions
 
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
@@ -167,8 +166,11 @@ class Permit:
         return result
 
     def hold(self, error: RetryAfter) -> Steps[None]:
-        """Delay every caller of the call's counts, as the provider has asked."""
-        app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+        """Delay the callers of the call's `by` values, or else of all its counts, as the provider has asked."""
+        if self._spec.limits and is_nested(error):  # The inner call has held its own counts, which may be narrower.
+            return
+        app, now = self._app, self._app.ctx.now()
+        wanted = [count for count in self.counts() if not is_shared(count)] or self.counts()
         until = now + nanoseconds(error.delay)
         self.was_delayed = True
 
@@ -179,7 +181,6 @@ class Permit:
             return combine(counts.writes())
 
         yield Decision(decide)
-        app.held_functions = app.held_functions | set(wanted)
 
 
 def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Write:
@@ -196,10 +197,6 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
         for permit in set(count.holders.get(owner, ())) - app.held_permits:
             counts.release([count.key], owner, permit)
     return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
-
-
-def _held_functions(reader: Reader) -> set[bytes]:
-    return {row.record.count for row in scan_valid(reader, _FUNCTION_COUNTS, prefix_end(_FUNCTION_COUNTS))}
 
 
 def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:

@@ -108,7 +108,6 @@ class AppContext(msgspec.Struct, kw_only=True):
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         permits: Numbers for the slots that this handle takes in limits.
         held_permits: Those of them that calls are holding, or are about to take.
-        held_functions: The counts of the functions without limits that a `RetryAfter` held at `holds_read_at`.
     """
 
     ctx: Context
@@ -125,8 +124,6 @@ class AppContext(msgspec.Struct, kw_only=True):
     declared: frozenset[str] = frozenset()
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
     held_permits: set[int] = set()
-    held_functions: set[bytes] = set()
-    holds_read_at: float = float("-inf")
 
 
 def declaration(kind: str, name: str, is_keyed: bool) -> str:

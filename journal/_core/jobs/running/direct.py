@@ -75,7 +75,7 @@ class DirectCall(AppCall):
     wait_seconds = None
 
     def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, arguments: bytes, values: Any) -> None:
-        super().__init__(app, call, spec, Permit(app, spec, lambda: values))
+        super().__init__(app, call, spec, Permit(app, spec, call.encoded_key, lambda: values))
         self._recorder = Recorder(app, call.ctx)
         self._record = CallRecord(
             job=b"",
@@ -147,7 +147,7 @@ class DirectStep:
     def __init__(self, app: AppContext, call: StepCall, spec: CallSpec, values: Any) -> None:
         self._call = call
         self._spec = spec
-        self._permit = Permit(app, spec, lambda: values)
+        self._permit = Permit(app, spec, call.encoded_key, lambda: values)
         self._recorder = Recorder(app, call.ctx)
         self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=spec.name, is_keyed=True)
 
@@ -186,7 +186,7 @@ class BackgroundLookup(AppCall):
     """A worker's check of an effect that was called directly, or by a job that has finished."""
 
     def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, row: Row[CallRecord], values: Any) -> None:
-        super().__init__(app, call, spec, Permit(app, spec, values))
+        super().__init__(app, call, spec, Permit(app, spec, call.encoded_key, values))
         self._row = row
         self._recorder = Recorder(app, call.ctx)
         self._resend_after: int | None = None

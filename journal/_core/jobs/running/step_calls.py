@@ -49,7 +49,9 @@ class StepInJob:
             digests=digests_of(identity),
         )
         self._budget = Budget(execution, self._record, spec.retry)
-        self._permit = Permit(execution.app, spec, lambda: values, execution.key, execution.limited_since)
+        self._permit = Permit(
+            execution.app, spec, call.encoded_key, lambda: values, execution.key, execution.limited_since
+        )
 
     def run(self) -> Steps[Any]:
         """Return the step's result."""
@@ -139,7 +141,8 @@ class StepInJob:
         execution = self._execution
         execution.check()
         yield from execution.confirm_claim()
-        yield from self._permit.take()
+        if self._spec.limits or self._budget.current().throttled_since:
+            yield from self._permit.take()
         execution.note_started(self._open_call, self._spec, self._permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
