@@ -116,6 +116,9 @@ class Supervisor(Protocol):
     def commit_intent(self, write: Write) -> Steps[Any]:
         """Commit a write whose last record is an intent, or raise `Suspended` if the effect must not run."""
 
+    def confirm_start(self) -> Steps[None]:
+        """Raise `Suspended` if the effect must not run although its intent was committed."""
+
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome of a successful run."""
 
@@ -435,6 +438,12 @@ class EffectCall(msgspec.Struct):
         self.started = _state_after(result)
         if self.started is None:
             self.open_intent = None
+        elif self.supervisor is not None:
+            try:
+                yield from self.supervisor.confirm_start()
+            except (Suspended, JournalError):
+                yield from self._end_own_intent(FAILED, "not-started", None)
+                raise
 
     def _run_failed(self, started: Row, error: Exception) -> Steps[Row]:
         declared = self.supervisor.classify(error) if self.supervisor else None

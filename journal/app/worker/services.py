@@ -13,6 +13,7 @@ from typing import Any, Final, cast
 from journal import _store as store
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits import permits
+from journal._core.jobs.limits.limits import CLOCK_ERROR_NS
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.queue.claims import Queue
@@ -85,6 +86,7 @@ class Services:
         self._row_key = store.WORKERS + store.pack_u64(queue.worker)
         self._listed: dict[int, WorkerRow] = {}
         self._surveyed_at = self._liveness_at = -math.inf
+        self._last_time = math.inf
         self._has_lookups = False
         self._live: set[int] = set()
         self._may_have_stranded = True
@@ -100,7 +102,7 @@ class Services:
             Service("rescue", SWEEP_SECONDS, self.rescue),
             Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes),
             Service("polled topics", SWEEP_SECONDS, self.poll_topics),
-            Service("changed limits", math.inf, self.review_limits),
+            Service("changed limits", 0, self.review_limits),
             Service("removed limits and effects", 0, self.wake_stranded),
             Service("survey", 0, self.survey),
             Service("assignments", SWEEP_SECONDS, self.unassign),
@@ -206,7 +208,9 @@ class Services:
 
     def review_limits(self) -> bool:
         """Apply this app's bounds to the limits for which jobs are waiting."""
-        self._sweep(deployments.review_limits(self._session.app))
+        last_time, self._last_time = self._last_time, self._ctx.now()
+        if self._last_time < last_time - CLOCK_ERROR_NS:
+            self._sweep(deployments.review_limits(self._session.app))
         return False
 
     def wake_stranded(self) -> bool:

@@ -6,7 +6,7 @@ Each simulation uses a random few of them. They need a clock that never goes bac
 from __future__ import annotations
 
 import contextlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -179,7 +179,11 @@ class Flow:
         if not limit.rate:
             return False
         versions = [old for old in self.sim.audit.rows(LimitRecord) if old.record.count == limit.count]
-        times = sorted(at for version in (*versions, row) for at in self._new_starts(version.record))
+        starts: Counter[int] = Counter()
+        for version in (*versions, row):
+            starts.update(self._new_starts(version.record))
+            starts.subtract(self._moved_starts(version.record))
+        times = sorted(starts.elements())
         for first, last in zip(times, times[limit.rate :], strict=False):
             self.sim.check(last - first >= limit.period, "rate was exceeded", limit.count, times)
         return bool(self._new_starts(limit))
@@ -187,6 +191,12 @@ class Flow:
     def _new_starts(self, limit: LimitRecord) -> list[int]:
         before = defaultdict(int, self.sim.audit.log[limit.previous - 1].record.starts if limit.previous else ())
         return [at for at, number in limit.starts for _ in range(number - before[at])]
+
+    def _moved_starts(self, limit: LimitRecord) -> Counter[int]:
+        """Return the recent starts that a record has taken back, to count them again."""
+        before = self.sim.audit.log[limit.previous - 1].record.starts if limit.previous else ()
+        recent = Counter({at: number for at, number in before if at > limit.at - limit.period})
+        return recent - Counter(dict(limit.starts))
 
     def _ticks(self) -> list[str]:
         return [row.record.op_id for row in self.sim.audit.rows(OperationRecord) if row.record.stream == TICKS]

@@ -32,6 +32,8 @@ from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, checked, 
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
+CLOCK_ERROR_NS: Final = 60_000_000_000
+"""A count that was written this far in the future shows that a clock was wrong. Its times are moved back to the present."""
 _STARTS_MAX: Final = 64
 """Under a higher rate, starts are grouped into this many intervals per period, each counted at its latest time.
 
@@ -76,7 +78,11 @@ def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
 
 
 class LimitState:
-    """A working copy of one count at the time `now`."""
+    """A working copy of one count at the time `now`.
+
+    Attributes:
+        clock_error: By how much its times were moved back. They move again with each read, until the count is written.
+    """
 
     def __init__(self, key: bytes, row: Row[LimitRecord] | None, bounds: Bounds | None, now: int) -> None:
         self.key = key
@@ -85,11 +91,15 @@ class LimitState:
         record = row.record if row else LimitRecord(key)
         self.bounds = bounds or Bounds(record.concurrency, record.rate, record.period)
         self.holders = {owner: list(permits) for owner, permits in record.holders}
-        self.reservations = {job: expiry for job, expiry in record.reservations if expiry > now}
-        self.held_until = record.held_until if record.held_until > now else 0
+        self.clock_error = 0
+        if record.at > now + CLOCK_ERROR_NS:
+            self.clock_error = record.at - now
+        error = self.clock_error
+        self.reservations = {job: expiry - error for job, expiry in record.reservations if expiry - error > now}
+        self.held_until = record.held_until - error if record.held_until - error > now else 0
         self.has_waiters = record.has_waiters
         self.has_new_waiter = False
-        self._starts = list(record.starts)
+        self._starts = [(at - error, number) for at, number in record.starts]
 
     def room(self, job: bytes = b"") -> float:
         """Return how many more calls can start now. Reservations do not count against a `job` that has one."""
@@ -127,9 +137,23 @@ class LimitState:
         if self.bounds.concurrency:
             self.holders.setdefault(owner, []).append(permit)
         if self.bounds.rate:
-            self._add_start()
+            self.add_start()
 
-    def _add_start(self) -> None:
+    def next_start_at(self) -> int | None:
+        """Return when a `RetryAfter` or the rate may next allow a start, or `None` if they allow one now."""
+        if self.held_until:
+            return self.held_until
+        if self._free_starts() > 0:
+            return None
+        return self._recent_starts()[0][0] + self.bounds.period
+
+    def forget_start(self, counted_at: int) -> None:
+        """Take back a start that has not happened. One that was grouped with later ones stays counted."""
+        starts = [(at, number - (at == counted_at)) for at, number in self._starts]
+        self._starts = [start for start in starts if start[1]]
+
+    def add_start(self) -> None:
+        """Count a start against the rate."""
         rate, period = self.bounds.rate, self.bounds.period
         width = max(period // _STARTS_MAX, 1) if rate > _STARTS_MAX else 1
         intervals: dict[int, tuple[int, int]] = {}

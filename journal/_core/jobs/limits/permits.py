@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from journal._core.jobs.limits.limits import LimitStates, counts_for, has_just_joined, is_shared
-from journal._core.jobs.model.declarations import AppContext, CallSpec
+from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
 from journal._core.requests import Read, Steps, Suspended
@@ -20,6 +20,9 @@ from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
 
+_JITTER_NS: Final = 100_000_000
+"""How long after the time at which it was counted a call may start."""
+
 
 class Delayed(Suspended):
     """Raised instead of starting a call.
@@ -27,14 +30,14 @@ class Delayed(Suspended):
     Attributes:
         count: The count that the call has to wait for, or `None` if it is paused.
         retry_at: When the count may have room.
-        is_reserved: Whether the job was woken to use the count.
+        is_ahead: Whether the count was written by a clock that was ahead, and has yet to be corrected.
     """
 
-    def __init__(self, count: bytes | None, retry_at: int | None = None, *, is_reserved: bool = False) -> None:
+    def __init__(self, count: bytes | None, retry_at: int | None = None, *, is_ahead: bool = False) -> None:
         super().__init__()
         self.count = count
         self.retry_at = retry_at
-        self.is_reserved = is_reserved
+        self.is_ahead = is_ahead
 
     def limit_name(self) -> str:
         """Return the name of the limit, or an empty string if the call is paused, or is held without a limit."""
@@ -67,6 +70,7 @@ class Permit:
         self._job = job
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
+        self._counted_at = 0
 
     def counts(self) -> tuple[bytes, ...]:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
@@ -95,7 +99,7 @@ class Permit:
     def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
         """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
-        `now` is the recorded time of the call's start.
+        `now` is the call's place in line, unless it has one. Call `confirm` after the commit.
         """
         app, wanted = self._app, self.counts()
         self.since = self.since or now
@@ -107,10 +111,11 @@ class Permit:
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
-            counts = LimitStates(reader, now, app.limits)
+            self._counted_at = app.ctx.now()
+            counts = LimitStates(reader, self._counted_at, app.limits)
             counts.add(rows)
             if blocker := counts.find_blocker(wanted, self._job, rank):
-                raise Delayed(blocker.key, blocker.retry_at(), is_reserved=self._job in blocker.reservations)
+                raise Delayed(blocker.key, blocker.retry_at(), is_ahead=bool(blocker.clock_error))
             for count in counts.load(wanted):
                 count.take(self._job, app.ctx.store.owner, number)
                 if count.bounds.concurrency:
@@ -128,17 +133,22 @@ class Permit:
             yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
+            yield from self.confirm()
+
+    def confirm(self) -> Steps[None]:
+        """Apply `confirm_start` to the counts that the call has just taken."""
+        return confirm_start(self._app, self.counts(), self._counted_at)
 
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
         number, self._number = self._number, 0
         if not number:
             return
-        app, wanted, now = self._app, self.counts(), self._app.ctx.now()
+        app, wanted = self._app, self.counts()
         app.held_permits.discard(number)
 
         def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, now, app.limits)
+            counts = LimitStates(reader, app.ctx.now(), app.limits)
             counts.release(wanted, app.ctx.store.owner, number)
             return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
@@ -181,6 +191,32 @@ class Permit:
             return combine(counts.writes())
 
         yield Decision(decide)
+
+
+def confirm_start(app: AppContext, wanted: Iterable[bytes], counted_at: int) -> Steps[None]:
+    """Count a start again if a slow commit has delayed it. Raise `Delayed` if a rate does not allow it now.
+
+    Each repetition may take twice as long as the last, so that calls also start if every commit is slow.
+    """
+    rated = [key for key in wanted if app.limits.get(keys.split_count_key(key)[0], Bounds()).rate]
+
+    def move_start(earlier: int, reader: Reader, _: object) -> Write:
+        now = app.ctx.now()
+        counts = LimitStates(reader, now, app.limits)
+        for count in counts.load(rated):
+            count.forget_start(earlier)
+            if retry_at := count.next_start_at():
+                raise Delayed(count.key, retry_at)
+            count.add_start()
+        write = combine(counts.writes())
+        write.answer = now
+        return write
+
+    allowance = _JITTER_NS
+    while rated and app.ctx.now() > counted_at + allowance:
+        receipt = yield Decision(partial(move_start, counted_at))
+        counted_at = receipt.write.answer
+        allowance *= 2
 
 
 def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Write:

@@ -42,6 +42,7 @@ class Claim(msgspec.Struct, frozen=True):
     row: Row[JobRecord]
     payload: bytes
     has_history: bool
+    counts: tuple[bytes, ...] = ()
 
 
 class Round(msgspec.Struct):
@@ -418,7 +419,7 @@ class Queue:
             else:
                 yield _Part(self._write(choice, now), partial(self._note_choices, [choice]))
         if limited:
-            yield _Part(Decision(partial(self._claim_limited, limited, now)), partial(self._note_choices, limited))
+            yield _Part(Decision(partial(self._claim_limited, limited)), partial(self._note_choices, limited))
 
     def _write(self, choice: _Choice, now: int, **fields: Any) -> Write:
         """Return the write that claims a job, or that `_prepare` has put in its place."""
@@ -437,12 +438,13 @@ class Queue:
         write.basis = choice.basis
         return write
 
-    def _claim_limited(self, choices: list[_Choice], now: int, reader: Reader, _: object) -> Write:
+    def _claim_limited(self, choices: list[_Choice], reader: Reader, _: object) -> Write:
         """Claim the jobs for which the limits have room. `answer` has the new `blocked` and the full counts.
 
         A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
         is, so that the usual rules choose the next one.
         """
+        now = self._app.ctx.now()
         counts = limits.LimitStates(reader, now, self._app.limits)
         counts.load(key for choice in choices for key in choice.counts)
         writes, blocked, full = [], {}, set()
@@ -505,7 +507,8 @@ class Queue:
         for choice in choices:
             row = written.get(keys.key_of(choice.job.row.record))
             if row is not None and row.record.status == "running":
-                outcome.claims.append(Claim(row, choice.payload, has_history=not choice.job.row.record.is_new))
+                has_history = not choice.job.row.record.is_new
+                outcome.claims.append(Claim(row, choice.payload, has_history, choice.counts))
                 self._turns[choice.handler.name, 0] = next(self._turn_numbers)
                 self._turns[choice.handler.name, choice.lane.kind] = next(self._turn_numbers)
         for choice in reversed(choices):

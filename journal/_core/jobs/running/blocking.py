@@ -41,8 +41,6 @@ def block_delayed(
 ) -> Steps[None]:
     """Act like `block` for a call that a limit or a pause has delayed."""
     permit.was_delayed = True
-    if delayed.is_reserved and (delayed.retry_at or math.inf) <= execution.ctx.now():
-        return  # While the commit waited, calls with later times used the room. There is room again by now.
     if delayed.count is None:
         wait = Wait(reason="paused", name=spec.name, topics=(Topic.RESUMPTION + spec.name.encode(),))
     else:

@@ -309,6 +309,15 @@ class EffectInJob(AppCall):
         execution.note_started(self._open_call, self.spec, self.permit)
         return result
 
+    def confirm_start(self) -> Steps[None]:
+        """Do not count a run that does not start."""
+        try:
+            yield from super().confirm_start()
+        except (Delayed, *STORAGE_ERRORS):
+            self._execution.limited_since = self.permit.since
+            yield from self._execution.recorder.record(self._record, **self._budget.counted(runs=-1))
+            raise
+
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome, even if the claim is lost. A crash must not separate it from a change of an argument."""
         if changed := self._open_call.changed_arguments:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -14,6 +15,7 @@ from journal._core.effects.protocol import EffectCall
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.limits import permits
+from journal._core.jobs.limits.limits import check_counts
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede
@@ -23,7 +25,7 @@ from journal._core.requests import CallbackError, Context, DeadlineError, Pause,
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
-from journal._store import Conflict, Receipt, Row, Write
+from journal._store import Conflict, Decision, Receipt, Row, Write
 from journal._support import redaction
 
 T = TypeVar("T")
@@ -52,6 +54,8 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
         except Delayed as delayed:
             permit.was_delayed = True
             name, retry_at = delayed.limit_name() or spec.name, delayed.retry_at
+            if delayed.is_ahead:
+                yield Decision(partial(check_counts, app, list(permit.counts()), app.ctx.now()))
         if spec.limits and retry_at is None:  # There may be no worker to notice a dead holder.
             yield from permits.free_slots_of_dead_owners(app)
         try:
@@ -199,6 +203,14 @@ class BackgroundLookup(AppCall):
         return (
             yield from self._recorder.record_all([], write, self.permit.taker(write.records[-1].at, checks_pause=True))
         )
+
+    def confirm_start(self) -> Steps[None]:
+        """Wait in place, because the intent has used up the operator's request."""
+        pause = Pause(math.inf, POLL_SECONDS)
+        while True:
+            with contextlib.suppress(Delayed):
+                return (yield from self.permit.confirm())
+            yield pause
 
     def run(self) -> Steps[None]:
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""

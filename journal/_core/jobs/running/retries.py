@@ -124,6 +124,10 @@ class AppCall(ABC):
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit an intent, or raise `Delayed` or `AttemptRefused`."""
 
+    def confirm_start(self) -> Steps[None]:
+        """Raise `Delayed` if the commit of the intent was so slow that a rate no longer allows the run."""
+        return self.permit.confirm()
+
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome of a successful run."""
         return (yield write)

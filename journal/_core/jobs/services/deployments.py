@@ -19,12 +19,10 @@ from journal._store import PAGE_RECORDS, Decision, Reader, Write, prefix_end
 
 
 def review_limits(app: AppContext) -> Steps[Changed]:
-    """Apply this app's bounds to the counts that have waiters, in case a deployment has raised them."""
+    """Apply this app's bounds to the counts that have waiters, in case they were raised or the clock was wrong."""
     changed: Changed = []
     start = b""
-    while app.limits and (
-        rows := (yield Read(partial(first_rows, prefix=keys.SATURATED, limit=PAGE_RECORDS, start=start)))
-    ):
+    while rows := (yield Read(partial(first_rows, prefix=keys.SATURATED, limit=PAGE_RECORDS, start=start))):
         wanted = [row.record.count for row in rows]
         changed += appended((yield Decision(partial(check_counts, app, wanted, app.ctx.now()))))
         start = rows[-1].key + b"\x00"
