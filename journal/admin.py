@@ -301,8 +301,8 @@ class Admin:
     def run_schedule(self, name: str, *, actor: str, reason: str, expected_position: int | None = None) -> str | None:
         """Start a job of the `@app.schedule` handler called `name` now, in addition to its regular times.
 
-        A worker runs the job, and the handler receives the current time. The job runs even if the schedule has
-        `overlap=False` and an earlier job is unfinished. `actor` is your name, and `reason` is only logged.
+        A worker runs the job, and the handler receives the current time. With `overlap=False`, it first waits for
+        the schedule's running job. `actor` is your name, and `reason` is only logged.
 
         To start the job only if the schedule has started no other job since you called `status`, pass the
         `position` of its entry in `Status.schedules` as `expected_position`.
@@ -345,7 +345,7 @@ class Admin:
         """Let a handler or effect that was stopped with `pause` run again. Return `False` if it is not paused.
 
         For an effect, this also ends any delay that a `RetryAfter` has imposed on it or on its limits, and then returns
-        `True`.
+        `True`. So it does for a schedule that is not paused but `is_ahead`, which then continues from the current time.
 
         `name` is the name of that handler or effect. `actor` is your name and `reason` your explanation; both are
         logged.
@@ -356,6 +356,8 @@ class Admin:
         steps = pauses.set_paused(
             self._ctx, kind, name, is_paused=False, actor=actor, note=reason, position=expected_position
         )
+        if kind == "handler" and expected_position is None:
+            steps = schedules.resume(self._ctx, name, steps)
         return self._act("resume", steps, actor, reason, target=f"{kind} {name}")
 
     def deliver(

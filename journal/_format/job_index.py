@@ -25,7 +25,7 @@ CLAIMS: Final = b"\x2a"  # job -> JobRecord, while it has an owner
 FINISH_TIMES: Final = b"\x2b"  # TIME_MAX minus the time + job -> JobRecord; the most recently finished job is first
 CALLS: Final = b"\x2c"  # job + digest of kind and key -> CallRecord
 CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect, step, watch or enqueue
-GROUP_HEADS: Final = b"\x31"  # handler + order -> the first JobRecord of that group in ORDER_GROUPS
+GROUP_HEADS: Final = b"\x31"  # handler + order -> the JobRecord in ORDER_GROUPS whose turn it is
 SUBMISSIONS: Final = b"\x32"  # digest of stream, epoch and op_id -> SubmissionRecord
 CHILDREN: Final = b"\x33"  # parent job + time + number + digest -> SubmissionRecord
 LABELS: Final = b"\x34"  # digest of handler, stream, epoch and op_id -> LabelRecord
@@ -74,6 +74,8 @@ JOB_TABLES: Final = {
     EXPIRY: "expiry",
 }
 
+SCHEDULE_ORDER: Final = bytes(DIGEST_BYTES)
+"""The `JobRecord.order` of a schedule with `overlap=False`. A job joins this group to run, and leaves it if it is parked."""
 PRIORITY_MAX: Final = (1 << 63) - 1
 TOPIC_PREFIX_BYTES: Final = len(WAITERS) + 1 + DIGEST_BYTES
 """The length of the part of a `WAITERS` key that all jobs with the same topic share."""

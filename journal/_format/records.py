@@ -540,7 +540,11 @@ class ScheduleRecord(Stored, frozen=True, tag=13):
     Attributes:
         when: The cron expression, or the interval in seconds. All workers follow it, whatever their own code has.
         since: The time after which it has ticks.
-        last_tick: The time of the latest tick that was created or skipped, or 0.
+        last_tick: The time of the tick that was created last, or 0.
+        covered: `(first, last)` pairs for the periods whose ticks must not be created again, oldest first. No tick
+            between two of them has been created, so a schedule can continue there after the clock has moved back.
+        undeclared_since: When a worker first found that no release declares the schedule, or 0.
+        is_dropped: Whether a worker still found that a day later.
     """
 
     name: str
@@ -550,6 +554,9 @@ class ScheduleRecord(Stored, frozen=True, tag=13):
     at: int
     previous: int = 0
     last_tick: int = 0
+    covered: tuple[tuple[int, int], ...] = ()
+    undeclared_since: int = 0
+    is_dropped: bool = False
 
 
 class LimitRecord(Stored, frozen=True, tag=14):

@@ -54,8 +54,7 @@ def run_schedule(
 ) -> None:
     """Start a job of a schedule now, in addition to its regular times.
 
-    The handler receives the current time. The job runs even if the schedule has `overlap=False` and an earlier job is
-    unfinished.
+    The handler receives the current time. With `overlap=False`, the job first waits for the schedule's running job.
     """
     with actions.open_admin(path, log) as admin:
         job_id = admin.run_schedule(name, actor=actor, reason=reason)

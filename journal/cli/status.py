@@ -79,6 +79,8 @@ def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
 
 
 def _notices(current: Status, limit: int | None) -> Iterator[str]:
+    for name in [each.name for each in current.schedules if each.is_ahead][:limit]:
+        yield f"Schedule {name!r} has run ahead of the clock. If the clock is right, run `journal resume handler {name}`."
     if current.is_full:
         yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."
     if current.restore:

@@ -341,6 +341,8 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
         late_seconds: How long ago `next_at` passed, or 0. It is 0 while the handler is paused.
         is_late: Whether `late_seconds` is more than a minute.
         position: A version number that changes with each new job. `Admin.run_schedule` takes it as `expected_position`.
+        is_ahead: Whether the times of more than the next hour already have jobs, because the clock is or was wrong. If
+            it is right now, call `Admin.resume`.
     """
 
     name: str
@@ -351,6 +353,7 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
     late_seconds: float
     is_late: bool
     position: int
+    is_ahead: bool = False
 
 
 class RunningCall(msgspec.Struct, _Response, frozen=True):
@@ -398,7 +401,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
         at: When the overview was made, in nanoseconds since the Unix epoch.
         head: The number of the journal's newest record.
         needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `abandoned`, `duplicates`, `refused`,
-            `restore` and `is_full` is set.
+            `restore` and `is_full` is set, or a schedule `is_ahead`.
         pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
         waiting: The number of jobs that wait for something else, such as a time, a message or a retry.

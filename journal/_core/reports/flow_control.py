@@ -79,7 +79,7 @@ def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zon
         next_at = None
         if zone := find_zone(record.timezone):
             spec = ScheduleSpec(record.when, record.timezone, zone, missed="latest", overlap=True)
-            next_at = next(schedules.ticks_after(spec, max(record.since, record.last_tick)), None)
+            next_at = next(schedules.ticks_after(spec, schedules.done_until(record, now)), None)
         late_seconds = 0.0
         if next_at is not None and record.name not in paused:
             late_seconds = max(now - next_at, 0) / 1e9
@@ -92,6 +92,7 @@ def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zon
             late_seconds=late_seconds,
             is_late=late_seconds > _LATE_SECONDS,
             position=stream.position if stream else 0,
+            is_ahead=schedules.is_ahead(record, now),
         )
         found.append(status)
     return found

@@ -61,10 +61,14 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
     if (mark := read_restored(store)) and not mark.confirmed_at:
         without_lookup = [name for name, effect in effects.items() if not effect.has_lookup]
         restore = UnconfirmedRestore(mark.incarnation, mark.at, sum(counts.values()), without_lookup)
+    schedules = schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone)
+    ahead = [schedule for schedule in schedules if schedule.is_ahead]
     return Status(
         at=now,
         head=head,
-        needs_operator=bool(counts["parked"] or abandoned or phases or duplicates or refused or restore or is_full),
+        needs_operator=bool(
+            counts["parked"] or abandoned or phases or duplicates or refused or restore or is_full or ahead
+        ),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
         uncertain=phases.count(UNCERTAIN),
         stalled=len(phases) - phases.count(UNCERTAIN),
@@ -83,7 +87,7 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         workers=workers,
         pauses=pauses,
         limits=limit_statuses(store, listed, now),
-        schedules=schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone),
+        schedules=schedules,
         **counts,
     )
 

@@ -77,7 +77,7 @@ class Services:
         self._ticker = Ticker(
             session.ctx,
             session.handle.hooks,
-            session.app.handlers.values(),
+            queue.handlers.values(),
             session.schedule_starts,
             is_background=is_background,
         )
@@ -97,7 +97,7 @@ class Services:
             Service("overdue tasks", _OVERDUE_SECONDS, self.find_overdue),
             Service("workers", SWEEP_SECONDS, self.list_workers),
             Service("outbox", POLL_SECONDS, self.drain_outbox),
-            Service("held schedules", SWEEP_SECONDS, self.retry_held_schedules),
+            Service("review of schedules", SWEEP_SECONDS, self.review_schedules),
             Service("schedules", 0, self.add_ticks),
             Service("rescue", SWEEP_SECONDS, self.rescue),
             Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes),
@@ -170,9 +170,9 @@ class Services:
             self._queue.submitted(stream)
         return bool(streams) or self._ticker.next_at() <= self._ctx.now()
 
-    def retry_held_schedules(self) -> bool:
-        """Check the schedules again that a pause or an unfinished job has held back."""
-        self._ticker.retry_held()
+    def review_schedules(self) -> bool:
+        """Check the schedules again that were held back, or that a deployment or the clock may have changed."""
+        self._session.run(self._ticker.review(self._session.app.handlers))
         return False
 
     def drain_outbox(self) -> bool:

@@ -1,12 +1,13 @@
 """Schedules."""
 
+import threading
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from journal import App, Retry
+from journal import App, Cancelled, Retry
 from tests.support.apps import DAY
 from tests.support.service import BY, Site
 from tests.support.stubs import Boom, Stub
@@ -163,6 +164,199 @@ def test_parked_job_does_not_stop_its_schedule(site: Site, app: App) -> None:
     app.schedule(HOUR, name="report", overlap=False, retry=Retry(attempts=1))(lambda at: body())
     site.run(until=2 * HOUR)
     assert [job.status for job in app.jobs()] == ["parked", "completed"]
+
+
+@pytest.mark.parametrize("retried_at", [3.1, 4.1])
+def test_retried_jobs_of_a_schedule_without_overlap_take_turns(site: Site, app: App, retried_at: float) -> None:
+    is_down = True
+
+    @app.step(retry=Retry(attempts=1))
+    def begin(hour: int) -> None:
+        if is_down:
+            raise ConnectionError
+        site.done.append(("start", hour))
+
+    @app.step
+    def end(hour: int) -> None:
+        site.done.append(("end", hour))
+
+    @app.schedule("@hourly", overlap=False)
+    def sync(at: datetime) -> None:
+        begin(at.hour)
+        app.sleep("work", 600)
+        end(at.hour)
+
+    site.run(until=3.1 * HOUR)
+    is_down = False
+    site.run(until=(retried_at - 3.1) * HOUR)
+    for job in list(app.jobs(status="parked")):
+        sync.job(job.id).retry()
+    site.run(until=datetime(2026, 1, 1, 4, 59, tzinfo=UTC))
+
+    order = {3.1: [1, 2, 3, 4], 4.1: [4, 1, 2, 3]}[retried_at]
+    assert site.done == [(event, hour) for hour in order for event in ("start", "end")]
+
+
+def test_job_that_is_started_by_hand_waits_for_a_cleanup(site: Site, app: App) -> None:
+    @app.schedule(HOUR, overlap=False, on_cancel="raise", limit=app.limit("reports", concurrency=5))
+    def report(at: datetime) -> None:
+        try:
+            app.sleep("work", 600)
+        except Cancelled:
+            app.sleep("clean up", 1200)
+            raise
+
+    site.run(until=HOUR)
+    site.admin.run_schedule("report", **BY)
+    report.job("2026-01-01T01:00:00Z").cancel()
+    site.run(until=900)
+    assert [job.status for job in app.jobs()] == ["waiting", "pending"]
+    site.run(until=900)
+    assert [job.status for job in app.jobs()] == ["cancelled", "completed"]
+
+
+def test_tick_waits_for_the_running_effect_of_a_cancelled_job(site: Site, app: App) -> None:
+    answered = threading.Event()
+
+    @app.effect
+    def send(hour: int) -> None:
+        site.done.append(("start", hour))
+        answered.wait()
+        site.done.append(("end", hour))
+
+    @app.schedule(HOUR, overlap=False)
+    def report(at: datetime) -> None:
+        send(at.hour)
+
+    site.recover()
+    site.clock.advance(HOUR)
+    with app.worker():
+        try:
+            wait_until(lambda: site.done)
+            report.job("2026-01-01T01:00:00Z").cancel()
+            job = report.submit(datetime(2026, 1, 1, 9, tzinfo=UTC), id="by hand")
+            wait_until(lambda: site.admin.job("report", job.id).awaited_jobs)
+        finally:
+            answered.set()
+        wait_until(lambda: len(site.done) == 4)
+    assert site.done == [("start", 1), ("end", 1), ("start", 9), ("end", 9)]
+
+
+def test_tick_that_waits_for_a_job_of_its_own_schedule_is_parked(site: Site, app: App) -> None:
+    @app.schedule(HOUR, overlap=False)
+    def report(at: datetime) -> None:
+        if at.year == 2026:
+            report.submit(datetime(2025, 1, 1, tzinfo=UTC), id="last year").result()
+
+    site.run(until=HOUR)
+    assert [job.status for job in app.jobs()] == ["parked", "completed"]
+
+
+def test_worker_for_other_handlers_leaves_the_ticks_missed(site: Site, app: App) -> None:
+    schedule(site, HOUR)
+
+    @app.handler
+    def work(hour: int) -> None:
+        pass
+
+    with app.worker(handlers=[work]):
+        for hour in range(3):
+            site.clock.advance(HOUR)
+            work.submit(hour, id=str(hour)).result(timeout=30)
+    site.recover()
+    assert hours(site) == [3]
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_schedule_resumes_after_a_clock_that_was_ahead_is_corrected(site: Site, is_new: bool) -> None:
+    if not is_new:
+        schedule(site, "@hourly")
+    site.clock.advance(365 * DAY)
+    site.deploy()
+    schedule(site, "@hourly")
+    site.clock.advance(-365 * DAY)
+    site.done.clear()
+    site.run(until=3 * HOUR)
+    assert (hours(site), site.admin.status().needs_operator) == ([1, 2, 3], False)
+
+
+def test_running_worker_follows_a_corrected_clock(site: Site, app: App) -> None:
+    schedule(site, HOUR)
+    with app.worker():
+        site.clock.advance(5 * HOUR)
+        wait_until(lambda: site.done)
+        site.clock.advance(-4 * HOUR)
+        wait_until(lambda: len(site.done) == 2)
+    site.run(until=5 * HOUR)
+    assert hours(site) == [5, 1, 2, 3, 4, 6]
+
+
+@pytest.mark.parametrize("missed", ["latest", "all"])
+def test_clock_that_is_set_back_repeats_no_forgotten_tick(site: Site, missed: str) -> None:
+    site.deploy(retention=60, forget_after=120)
+    schedule(site, HOUR, missed=missed)
+    site.run(until=3.5 * HOUR)
+    site.clock.advance(-3 * HOUR)
+    site.run(until=HOUR)
+    assert site.admin.status().needs_operator
+    site.clock.advance(3 * HOUR)
+    site.recover()
+    assert (hours(site), site.admin.status().needs_operator) == ([1, 2, 3, 4], False)
+
+
+def test_operator_resumes_a_schedule_whose_ticks_ran_early(site: Site) -> None:
+    schedule(site, "@daily", missed="all")
+    site.recover(after=2 * DAY)
+    site.clock.advance(-2 * DAY)
+    site.deploy()
+    schedule(site, "0 1,2 * * *")
+    assert site.admin.status().schedules[0].is_ahead
+
+    assert site.admin.resume("handler", "report", **BY)
+    site.run(until=2 * HOUR)
+    assert (hours(site), site.admin.status().needs_operator) == ([0, 0, 1, 2], False)
+    assert not site.admin.resume("handler", "report", **BY)
+
+
+@pytest.mark.parametrize("days_of_workers,expected", [(17, [4, 25]), (0.5, [4, 18, 25])])
+def test_schedule_starts_afresh_if_workers_ran_for_a_day_without_it(
+    site: Site, days_of_workers: float, expected: list[int]
+) -> None:
+    schedule(site, "@weekly")
+    site.run(until=5 * DAY)
+    site.deploy().handler(name="other")(lambda operation: None)
+    site.run(until=days_of_workers * DAY)
+    site.clock.advance((17 - days_of_workers) * DAY)
+    site.deploy()
+    schedule(site, "@weekly")
+    site.run(until=3 * DAY)
+    assert [at.day for at in site.done] == expected
+
+
+def test_schedule_that_returns_with_another_expression_follows_that(site: Site) -> None:
+    schedule(site, "0 23 * * *")
+    site.deploy().handler(name="other")(lambda operation: None)
+    site.run(until=2.5 * DAY)
+    site.deploy()
+    schedule(site, "0 2 * * *", missed="all")
+    site.run(until=DAY)
+    assert [(at.day, at.hour) for at in site.done] == [(4, 2)]
+
+
+def test_same_times_in_another_zone_skip_no_tick(site: Site) -> None:
+    schedule(site, "0 8 * * *", timezone="Asia/Tokyo")
+    site.run(until=DAY)
+    site.deploy()
+    schedule(site, "0 23 * * *")
+    site.run(until=2 * DAY)
+    assert [at.astimezone(UTC).day for at in site.done] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("when,first", [("@monthly", date(2026, 2, 1)), ("@yearly", date(2027, 1, 1))])
+def test_named_expression(site: Site, when: str, first: date) -> None:
+    schedule(site, when)
+    site.run(until=datetime(first.year, first.month, 2, tzinfo=UTC))
+    assert [at.date() for at in site.done] == [first]
 
 
 def test_tick_that_was_run_by_hand_is_skipped(site: Site) -> None:

@@ -79,6 +79,7 @@ def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decis
     is_final = ending.event in FINAL_EVENTS
     has_reservations = job.awaited_limits and not ending.has_used_reservations
     has_follow_up = is_final and (job.order or not ending.is_settled)
+    has_follow_up = has_follow_up or _gives_way(job, ending)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
         return end_execution(claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
@@ -146,7 +147,16 @@ def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, count
         lines = [key for key in lines if not has_just_joined(reader, key, ending.limited_since)]
     for count in counts.load(lines):
         counts.add_waiter(count, ending.awaited_limits, key)
-    return [change(row, ending.event, at, **fields), topics.watch(ending.topics)]
+    writes = [topics.watch(ending.topics)]
+    if _gives_way(job, ending):
+        fields["order"] = b""
+        writes += release_next(reader, row, at)
+    return [change(row, ending.event, at, **fields), *writes]
+
+
+def _gives_way(job: JobRecord, ending: Ending) -> bool:
+    """Return whether a job leaves its group unfinished, so that one parked tick does not stop a schedule."""
+    return ending.event == "park" and job.order == keys.SCHEDULE_ORDER
 
 
 def _was_resolved(entry: EffectEntry, reason: str | None) -> bool:
@@ -201,10 +211,13 @@ def _quiet_at(entry: EffectEntry, now: int) -> int:
 
 
 def release_next(reader: Reader, row: Row[JobRecord], at: int) -> list[Write]:
-    """Return the write that lets the next job of a group run, if there is one. `row` is the group's first job."""
+    """Return the write that lets the next job of a group run, if there is one. `row` is the group's head."""
     job = row.record
     group = keys.ORDER_GROUPS + keys.name_key(job.handler) + (job.order or b"")
-    for following in reading.first_rows(reader, group, 1, group + store.pack_u64(job.operation + 1)):
+    rows = reading.first_rows(reader, group, 1, group + store.pack_u64(job.operation + 1))
+    if job.order == keys.SCHEDULE_ORDER:  # A retried tick may be older than the head.
+        rows = [other for other in reading.first_rows(reader, group, 2) if other.record.operation != job.operation]
+    for following in rows:
         if following.record.status == "pending":
             return [change(following, "wake", at, is_behind=False, ready_after=row.position)]
         return [change(following, "advance", at)]

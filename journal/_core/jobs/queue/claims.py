@@ -375,6 +375,8 @@ class Queue:
         is_delayed = row.record.is_new and row.record.not_before > now and not has_waited
         if job.error is not None or is_delayed or (row.position and row.record.order is None):
             choice.write = intake.enqueue(job, now)
+        elif handler.schedule and not handler.schedule.overlap and not row.record.order:
+            choice.write = yield Read(partial(intake.join_schedule_group, job=job, at=now))
         return choice
 
     # Claiming

@@ -204,6 +204,15 @@ def enqueue(job: NewJob, at: int, not_before: int = 0, **fields: Any) -> Write:
     return first_write(job, change(job.row, "queue", at, ready_at=ready_at, ready_after=record.operation, **fields))
 
 
+def join_schedule_group(reader: Reader, job: NewJob, at: int) -> Write:
+    """Return the write that gives a job of a schedule with `overlap=False` its turn, or puts it behind the one that has it."""
+    key = keys.GROUP_HEADS + keys.name_key(job.row.record.handler) + keys.SCHEDULE_ORDER
+    (head,) = reader.get([key])
+    write = enqueue(job, at, order=keys.SCHEDULE_ORDER, is_behind=head is not None)
+    write.guards[key] = head.position if head else 0
+    return write
+
+
 def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
     """Record one page of the jobs after a handler's cursor, and move the cursor."""
     basis: Basis = set()

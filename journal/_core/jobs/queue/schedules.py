@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from datetime import UTC, datetime, time
 from functools import partial
 from itertools import islice, takewhile
@@ -43,6 +43,14 @@ from journal.errors import SequenceConflictError
 _SECOND: Final = 1_000_000_000
 _LOOKBACK_TICKS_MAX: Final = 10_000
 """After a long outage, this many missed ticks are counted. The latest is then found without visiting the others."""
+_CLOCK_STEP_NS: Final = 60 * _SECOND
+"""A clock that moves back by less than this is waited for. Workers also read the schedules again at this interval."""
+_AHEAD_NS: Final = 3600 * _SECOND
+"""A schedule needs an operator if its ticks have been created for longer than this in advance."""
+_UNDECLARED_NS: Final = 86_400 * _SECOND
+"""A schedule that no release declares for this long starts afresh. A rollback usually ends sooner."""
+_COVERED_MAX: Final = 8
+"""The periods in a schedule's record. Each outage adds one, and a wrong clock needs only the longest gaps."""
 
 
 class _ChangedError(Exception):
@@ -60,6 +68,59 @@ def ticks_after(spec: ScheduleSpec, after: int) -> Iterator[int]:
         if tick > after:  # In the second pass of a repeated hour, a fixed time maps to the first pass.
             after = tick
             yield tick
+
+
+def done_until(saved: ScheduleRecord, now: int) -> int:
+    """Return the time after which a schedule has its next tick. Periods that the clock has yet to reach do not count."""
+    saved = _rewound(saved, now)
+    reached = max(now, saved.at)
+    return max([saved.since, *(last for first, last in _covered(saved) if first <= reached)])
+
+
+def is_ahead(saved: ScheduleRecord, now: int) -> bool:
+    """Return whether the coming ticks have been created already. Only an operator can tell which clock was right."""
+    return min(done_until(saved, now), saved.last_tick) > now + _AHEAD_NS
+
+
+def _rewound(saved: ScheduleRecord, now: int) -> ScheduleRecord:
+    """Return a record that applies now, if the clock has moved back since `saved` was written. Otherwise return that."""
+    if saved.at <= now + _CLOCK_STEP_NS:
+        return saved
+    # If it is this clock that is wrong, the old start applies again after the correction.
+    return replace(saved, at=now, since=min(saved.since, now), covered=_cover(saved, saved.since, saved.since))
+
+
+def _covered(saved: ScheduleRecord) -> tuple[tuple[int, int], ...]:
+    return saved.covered or ((0, saved.last_tick),)  # A record of format 4 has no periods.
+
+
+def _cover(saved: ScheduleRecord, first: int, last: int) -> tuple[tuple[int, int], ...]:
+    """Return `saved.covered` with one more period. If that makes too many, the shortest gap is closed."""
+    periods: list[tuple[int, int]] = []
+    for start, end in sorted([*_covered(saved), (first, last)]):
+        if periods and start <= periods[-1][1]:
+            periods[-1] = (periods[-1][0], max(end, periods[-1][1]))
+        else:
+            periods.append((start, end))
+    if len(periods) > _COVERED_MAX:
+        index = min(range(1, len(periods)), key=lambda index: periods[index][0] - periods[index - 1][1])
+        periods[index - 1 : index + 1] = [(periods[index - 1][0], periods[index][1])]
+    return tuple(periods)
+
+
+def resume(ctx: Context, name: str, end_pause: Steps[bool]) -> Steps[bool]:
+    """End a handler's pause. If it has none and is a schedule that `is_ahead`, let it continue from the current time."""
+    if (yield from end_pause):
+        return True
+    now = ctx.now()
+
+    def decide(reader: Reader, _: object) -> Write:
+        (row,) = reader.get([keys.SCHEDULES + name.encode()])
+        if row is None or not is_ahead(row.record, now):
+            return Write()
+        return supersede(row, now, since=min(row.record.since, now), last_tick=0, covered=((0, now),))
+
+    return bool(appended((yield Decision(decide))))
 
 
 def _due_ticks(spec: ScheduleSpec, after: int, now: int) -> Iterator[int]:
@@ -151,9 +212,10 @@ def _as_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> ScheduleSpec:
 def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> int:
     """Return the time after which a changed schedule has ticks. It makes up for any ticks that the old one has missed."""
     old = _as_saved(spec, saved)
-    next_tick = next(ticks_after(old, max(saved.since, saved.last_tick)), TIME_MAX)
+    next_tick = next(ticks_after(old, done_until(saved, now)), TIME_MAX)
     days = _days_if_once_a_day(old)
-    if days is not None and days == _days_if_once_a_day(spec) and next_tick < TIME_MAX:
+    is_daily = days is not None and days == _days_if_once_a_day(spec) and next_tick < TIME_MAX
+    if is_daily and next(ticks_after(spec, next_tick - 1), None) != next_tick:
         # Only the time of day has moved, so each date keeps exactly one tick.
         midnight = datetime.combine(_moment(next_tick).astimezone(old.zone).date(), time(), spec.zone)
         return int(midnight.timestamp()) * _SECOND - 1
@@ -174,7 +236,7 @@ def skip_until(reader: Reader, name: str, at: int) -> list[Write]:
 
 
 class Ticker:
-    """Creates the ticks of one worker's schedules. It reads nothing until a tick is due.
+    """Creates the ticks of the schedules whose jobs one worker runs. Between ticks, it reads only once a minute.
 
     `starts` has the result of `register`. All workers follow the saved `when` and time zone. A worker replaces those with
     its own once no live background worker declares them, which serves both a rolling deployment and its rollback.
@@ -196,13 +258,23 @@ class Ticker:
         self._schedules = {handler.name: (handler, handler.schedule) for handler in handlers if handler.schedule}
         self._upcoming = [(0, name) for name in self._schedules]
         self._held: set[str] = set()
+        self._reviewed_at = -TIME_MAX
 
     def next_at(self) -> int:
         """Return the time of the next tick, apart from those that are held back."""
         return self._upcoming[0][0] if self._upcoming else TIME_MAX
 
-    def retry_held(self) -> None:
-        """Check the schedules again that were paused, had an unfinished job, met an error or differ from this code."""
+    def review(self, declared: Container[str]) -> Steps[None]:
+        """Check the schedules again that were paused, had an unfinished job, met an error or differ from this code.
+
+        Once a minute, and if the clock has moved back, check all of them. `declared` has the names of the app's handlers.
+        """
+        now = self._ctx.now()
+        if abs(now - self._reviewed_at) >= _CLOCK_STEP_NS:
+            self._upcoming.clear()
+            self._held.update(self._schedules)
+            yield from _note_declarations(self._ctx, declared, now)
+            self._reviewed_at = now
         for name in self._held:
             heapq.heappush(self._upcoming, (0, name))
         self._held.clear()
@@ -216,16 +288,24 @@ class Ticker:
             names.append(heapq.heappop(self._upcoming)[1])
         self._held.update(names)
         rows = yield Read(partial(reading.get_all, wanted=[keys.SCHEDULES + name.encode() for name in names]))
+        now = self._ctx.now()  # After a slow read, the earlier time would look like a clock that has moved back.
         for name in names:
             row = rows[keys.SCHEDULES + name.encode()]
             handler, own = self._schedules[name]
             # A failover may have lost the record.
             current = row or Row(b"", 0, ScheduleRecord(name, own.when, own.timezone, self._starts[name], now))
+            rewound = _rewound(current.record, now)
+            if rewound is not current.record:
+                yield supersede(current, now, since=rewound.since, covered=rewound.covered)
+                self._starts[name] = min(self._starts[name], rewound.since)
+                heapq.heappush(self._upcoming, (0, name))
+                self._held.discard(name)
+                continue
             if not _is_saved(own, current.record):
                 current = yield from self._replace_if_unused(current, own, now)
             is_own = _is_saved(own, current.record)
             spec = own if is_own else _as_saved(own, current.record)
-            after = max(current.record.since, current.record.last_tick)
+            after = done_until(current.record, now)
             next_at = next(ticks_after(spec, after), TIME_MAX)
             if next_at <= now:
                 if (yield Read(partial(_is_held_back, handler=handler, spec=spec))):
@@ -259,7 +339,10 @@ class Ticker:
             ticks = [latest]
         else:
             ticks = list(islice(_due_ticks(spec, after, now), PAGE_RECORDS if spec.overlap else 1))
-        moved = supersede(row, now, last_tick=ticks[-1])
+        first = after
+        if skipped:
+            first = ticks[0]
+        moved = supersede(row, now, last_tick=ticks[-1], covered=_cover(row.record, first, ticks[-1]))
         moved.guards[keys.pause_key("handler", handler.name)] = 0
         lost_until = yield from restores.lost_until(self._ctx)
         maybe_lost = {tick_id(tick) for tick in ticks if tick <= lost_until}
@@ -293,6 +376,27 @@ class Ticker:
             )
 
 
+def _note_declarations(ctx: Context, declared: Container[str], now: int) -> Steps[None]:
+    """Record which schedules no running release declares, and restart those that return after a day of that."""
+    rows = yield Read(lambda reader: list(checked(scan_all(reader, keys.SCHEDULES))))
+    elsewhere: set[str] = set()
+    if any(row.record.name not in declared and not row.record.is_dropped for row in rows):
+        workers = yield Read(lambda _: reading.read_workers(ctx.store))
+        elsewhere = {name for worker in workers.values() for name, _, _ in worker.schedules}
+    for row in rows:
+        saved = _rewound(row.record, now)
+        fields: dict[str, Any] = {"since": saved.since, "covered": saved.covered}
+        if saved.name in declared or saved.name in elsewhere:
+            if saved.is_dropped:
+                fields["covered"] = _cover(saved, now, now)
+            if saved.undeclared_since:
+                yield supersede(row, now, undeclared_since=0, is_dropped=False, **fields)
+        elif not 0 < saved.undeclared_since <= now:
+            yield supersede(row, now, undeclared_since=now, **fields)
+        elif not saved.is_dropped and now - saved.undeclared_since >= _UNDECLARED_NS:
+            yield supersede(row, now, is_dropped=True, **fields)
+
+
 def _is_saved(spec: ScheduleSpec, saved: ScheduleRecord) -> bool:
     return (spec.when, spec.timezone) == (saved.when, saved.timezone)
 
@@ -305,6 +409,7 @@ def _is_held_back(reader: Reader, handler: HandlerSpec, spec: ScheduleSpec) -> b
     if next(reading.unrecorded_jobs(reader, handler.name, handler.stream, 1), None):
         return True
     prefixes = [keys.status_prefix(status, handler.name) for status in ("pending", "running", "waiting")]
+    prefixes.append(keys.GROUP_HEADS + keys.name_key(handler.name))  # A cancelled job's effect may still be running.
     return any(reading.first_rows(reader, prefix, 1) for prefix in prefixes)
 
 

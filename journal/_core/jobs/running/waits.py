@@ -332,11 +332,12 @@ def _check_can_finish(execution: Execution, jobs: list[Row[JobRecord]]) -> Steps
         return
     payloads = yield Read(partial(reading.read_payloads, jobs=later))
     for row, payload in zip(later, payloads, strict=True):
-        if own.order == (row.record.order or intake.try_order(execution.ctx, execution.handler, payload)):
+        order = row.record.order or intake.try_order(execution.ctx, execution.handler, payload)
+        if own.order in (order, keys.SCHEDULE_ORDER):
             error = RuntimeError(
-                f"job {own.op_id!r} would wait for job {row.record.op_id!r}, which has the same ordered_by value and "
-                "cannot start before it ends; such jobs need different values or different handlers; "
-                "to resume this job, remove that wait"
+                f"job {own.op_id!r} would wait for job {row.record.op_id!r}, which cannot start before it ends "
+                "because of overlap=False or the same ordered_by value; such jobs need different values or different "
+                "handlers; to resume this job, remove that wait"
             )
             raise execution.park("conflict", error)
 
