@@ -323,9 +323,8 @@ def _waiter_keys(job: JobRecord, key: bytes) -> Iterator[bytes]:
         match topic[:1]:
             case Topic.EVENT:  # `deliver` reads the job itself.
                 pass
-            case Topic.LIMIT:  # A priority orders a handler's executions, but not the calls of different handlers.
-                priority = job.priority if job.status == "pending" else 0
-                yield waiters_prefix(topic) + limit_rank(priority, job.limited_since, key)
+            case Topic.LIMIT | Topic.RESUMPTION:
+                yield waiters_prefix(topic) + limit_rank(job.priority, job.limited_since, key)
             case Topic.NEW_PROCESS:  # by the position of the claim that ended with the job being parked
                 yield waiters_prefix(topic) + pack_u64(job.previous) + key
             case _:

@@ -198,6 +198,7 @@ class Dispatcher:
         if state is None or (state.session, state.version) != (session, session.version):
             session.handle.check_writable()
             state = self._state = WorkerState(self, session, self._slots, self._handlers)
+        session.app.running_workers[self.id] = state.queue.handlers
         return state
 
     def stop(self) -> None:
@@ -280,7 +281,7 @@ class Dispatcher:
             session, runner = ended.task.session, ended.task.runner
             is_current = self._state is not None and session is self._state.session
             if is_current and runner is not None and ended.ending is not None:
-                self._endings[ended] = end_quickly(runner.execution.claim, ended.ending, session.ctx.now())
+                self._endings[ended] = end_quickly(session.app, runner.execution.claim, ended.ending, session.ctx.now())
             else:
                 session.executing.discard(ended.task.position)
             if ended.error is not None:
@@ -314,7 +315,7 @@ class Dispatcher:
     def _after_ending(self, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner
         if isinstance(result, Conflict) and isinstance(write, Write) and runner and ended.ending:
-            self._endings[ended] = end_execution(runner.execution.claim, ended.ending, session.ctx.now())
+            self._endings[ended] = end_execution(session.app, runner.execution.claim, ended.ending, session.ctx.now())
             return
         if isinstance(result, BaseException):
             if not self.is_background:
@@ -362,6 +363,7 @@ class Dispatcher:
         if (state := self._state) is None:
             return
         deadline = time.monotonic() + self._shutdown_seconds
+        state.session.app.running_workers.pop(self.id, None)
         with self._reporting():
             state.duties.unlist()
         self._release([task for task in self._slots.tasks if not task.started_at])

@@ -12,8 +12,7 @@ from typing import Any, Final, cast
 
 from journal import _store as store
 from journal._core.jobs.changes import late_outcomes
-from journal._core.jobs.limits import permits
-from journal._core.jobs.limits.limits import CLOCK_ERROR_NS
+from journal._core.jobs.limits import limits, permits
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.queue.claims import Queue
@@ -90,6 +89,7 @@ class Services:
         self._has_lookups = False
         self._live: set[int] = set()
         self._may_have_stranded = True
+        self._reviewed_through = b""
 
     def listing(self) -> list[Service]:
         """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
@@ -102,7 +102,7 @@ class Services:
             Service("rescue", SWEEP_SECONDS, self.rescue),
             Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes),
             Service("polled topics", SWEEP_SECONDS, self.poll_topics),
-            Service("changed limits", 0, self.review_limits),
+            Service("changed limits", SWEEP_SECONDS, self.review_limits),
             Service("removed limits and effects", 0, self.wake_stranded),
             Service("survey", 0, self.survey),
             Service("assignments", SWEEP_SECONDS, self.unassign),
@@ -190,7 +190,7 @@ class Services:
         if self._ctx.postponed:
             session.handle.commit_unsent()
         with session.claim_lock:
-            has_rescued = self._sweep(rescue.rescue(self._ctx, self._queue.handlers, session.executing_by_owner))
+            has_rescued = self._sweep(rescue.rescue(session.app, self._queue.handlers, session.executing_by_owner))
         if session.app.limits:
             has_rescued |= self._sweep(permits.free_slots_of_dead_owners(session.app))
         return has_rescued
@@ -207,11 +207,17 @@ class Services:
         return self._sweep(self._poller.poll()) or bool(self._poller.walks)
 
     def review_limits(self) -> bool:
-        """Apply this app's bounds to the limits for which jobs are waiting."""
+        """Review the counts for which jobs are waiting. A background worker does one page at a time."""
+        app, has_changed = self._session.app, False
         last_time, self._last_time = self._last_time, self._ctx.now()
-        if self._last_time < last_time - CLOCK_ERROR_NS:
-            self._sweep(deployments.review_limits(self._session.app))
-        return False
+        while app.limits or self._reviewed_through or self._last_time < last_time - limits.CLOCK_ERROR_NS:
+            steps = deployments.find_neglected(app, self._reviewed_through)
+            counts, self._reviewed_through = self._session.run(unconfirmed(steps))
+            if counts:
+                has_changed |= self._sweep(limits.review_counts(app, counts))
+            if self._is_background or not self._reviewed_through:
+                break
+        return has_changed
 
     def wake_stranded(self) -> bool:
         """Wake the jobs that wait for something that the code no longer has: at the start, and after a worker ends."""
@@ -277,6 +283,7 @@ class Services:
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
             self._may_have_stranded |= bool(self._live - live.keys())
             self._live = set(live)
+            self._session.app.dead_workers = frozenset(listed.keys() - live.keys())
             self._queue.share_with({**live, self._queue.worker: own})
             rows += [
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status

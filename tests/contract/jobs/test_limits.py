@@ -526,17 +526,6 @@ def test_slot_is_freed_again_if_a_failover_has_lost_its_release(cluster: Site) -
     slow.result()
 
 
-def test_direct_call_does_not_overtake_a_job_that_no_worker_has_woken(site: Site) -> None:
-    app = site.deploy(wait_timeout=0)
-    send = site.effect("send", once_per=lambda order: order, limit=app.limit("provider", rate=(1, 10)))
-    app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
-    site.recover()
-    site.clock.advance(10)
-
-    with pytest.raises(LimitExceededError):
-        send(3)
-
-
 @pytest.mark.parametrize("has_limit", [False, True])
 def test_resuming_an_effect_ends_its_retry_after(site: Site, app: App, has_limit: bool) -> None:
     send = Stub(RetryAfter(86_400), "sent")

@@ -10,6 +10,7 @@ from journal import _store as store
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
 from journal._core.jobs.limits.limits import LimitStates, has_just_joined
 from journal._core.jobs.model import reading, topics
+from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import Transition, change, claim_position, combine, fresh_budgets, supersede
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, Topic, key_of
@@ -73,7 +74,7 @@ def death(job: JobRecord, retry: Retry, error: str) -> Ending:
     return Ending(event="release", error=error, failures=failures, deaths=job.deaths + 1)
 
 
-def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decision:
+def end_quickly(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decision:
     """Act like `end_execution`, but return a plain write if possible. If that conflicts, use `end_execution`."""
     job = claim.record
     is_final = ending.event in FINAL_EVENTS
@@ -81,14 +82,14 @@ def end_quickly(claim: Row[JobRecord], ending: Ending, at: int) -> Write | Decis
     has_follow_up = is_final and (job.order or not ending.is_settled)
     has_follow_up = has_follow_up or _gives_way(job, ending)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
-        return end_execution(claim, ending, at)
+        return end_execution(app, claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
     if is_final:
         write.guards[WATCHED + key_of(job)] = 0
     return write
 
 
-def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
+def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
     """Return the decision that ends the execution of a claimed job.
 
     The job is released instead if it was cancelled meanwhile, or its reason to wait or park no longer applies. Nothing
@@ -101,7 +102,7 @@ def end_execution(claim: Row[JobRecord], ending: Ending, at: int) -> Decision:
         row, watched = reader.get([JOBS + key, WATCHED + key])
         if row is None or row.record.owner != job.owner or claim_position(row) != claim_position(claim):
             return Write()
-        counts = LimitStates(reader, at)
+        counts = LimitStates(reader, at, app)
         if not ending.has_used_reservations:
             counts.cancel_reservations(job.awaited_limits, key)
         counts.release(job.counts, job.owner, job.permit)
@@ -144,7 +145,7 @@ def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, count
     if (
         not job.awaited_limits and not job.counts
     ):  # It has nothing to give up, so a count that has waiters does not change.
-        lines = [key for key in lines if not has_just_joined(reader, key, ending.limited_since)]
+        lines = [key for key in lines if not has_just_joined(reader, key, job.priority, ending.limited_since)]
     for count in counts.load(lines):
         counts.add_waiter(count, ending.awaited_limits, key)
     writes = [topics.watch(ending.topics)]

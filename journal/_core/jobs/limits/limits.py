@@ -7,12 +7,17 @@ A job that finds a count full waits in line for it. When there is room, the firs
 *reservation* that keeps newer calls from taking its place. A job that needs several counts waits for one at a time, in a
 fixed order, and keeps its reservations only in the earlier ones. So the backlog of one `by` value never occupies a
 limit that other values share.
+
+A line is ordered by priority, and then by the time at which each job got in line. A job that is paused or has no worker
+is woken without a reservation. It keeps its time, so it returns to the same place. A call outside a job cannot be
+woken, so it makes its own reservation once no job is before it.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -22,13 +27,13 @@ from journal._core.jobs.model.declarations import (
     Bounds,
     LimitUse,
 )
-from journal._core.jobs.model.reading import first_rows, get_all
-from journal._core.jobs.model.states import change, combine
-from journal._core.requests import Context
+from journal._core.jobs.model.reading import first_rows, get_all, is_alive, read_listed_workers
+from journal._core.jobs.model.states import Changed, appended, change, combine
+from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
-from journal._format.records import JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, LastPage, Reader, Row, Write, checked, index_keys
+from journal._format.records import FINISHED, JobRecord, LimitRecord
+from journal._store import PAGE_RECORDS, Decision, LastPage, Reader, Row, Store, Write, checked, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
@@ -64,16 +69,16 @@ def is_shared(count: bytes) -> bool:
     return not keys.split_count_key(count)[1]
 
 
-def has_just_joined(reader: Reader, count: bytes, since: int) -> bool:
-    """Return whether a job got in line for a count shortly before the time `since`.
+def has_just_joined(reader: Reader, count: bytes, priority: int, since: int) -> bool:
+    """Return whether a job with this priority got in line for a count shortly before the time `since`.
 
     If so, a newer call can get in line too without reading the count. That changes with every start, so on PostgreSQL a
     decision that reads it often has to be repeated, and delays the calls that may start.
     """
     since -= since % _EQUAL_TIMES_NS
     prefix = keys.waiters_prefix(Topic.LIMIT + count)
-    start = prefix + keys.limit_rank(0, max(since - _END_OF_LINE_NS, 0), b"")
-    end = prefix + keys.limit_rank(0, since, b"")
+    start = prefix + keys.limit_rank(priority, max(since - _END_OF_LINE_NS, 0), b"")
+    end = prefix + keys.limit_rank(priority, since, b"")
     return bool(list(checked(reader.scan(start, end, 1))))
 
 
@@ -102,10 +107,10 @@ class LimitState:
         self._starts = [(at - error, number) for at, number in record.starts]
 
     def room(self, job: bytes = b"") -> float:
-        """Return how many more calls can start now. Reservations do not count against a `job` that has one."""
+        """Return how many more calls can start now. Only earlier reservations count against a `job` that has one."""
         if self.held_until:
             return 0
-        reserved = 0 if job in self.reservations else len(self.reservations)
+        reserved = [*self.reservations, job].index(job)
         return min(self._free_slots(), self._free_starts()) - reserved
 
     def _free_slots(self) -> float:
@@ -125,10 +130,11 @@ class LimitState:
         """Return when a full count may next have room, or `None` if a call has to end first."""
         if self.held_until:
             return self.held_until
-        times = list(self.reservations.values())
-        recent = self._recent_starts()
-        if recent and self._free_slots() > len(self.reservations):
-            times.append(recent[0][0] + self.bounds.period)
+        if self._free_slots() <= 0:
+            return None
+        times = [at + self.bounds.period for at, _ in self._recent_starts()]
+        if self._free_starts() > 0:
+            times += self.reservations.values()
         return min(times, default=None)
 
     def take(self, job: bytes, owner: int, permit: int) -> None:
@@ -191,7 +197,7 @@ class LimitState:
             reservations=tuple(self.reservations.items()),
             held_until=self.held_until,
             has_waiters=has_waiters,
-            check_at=self._wake_at() if has_waiters else self._expires_at(),
+            check_at=self.wake_at() if has_waiters else self._expires_at(),
         )
         if self._row is None:
             return Write(records=[replace(new, at=self._now)]) if index_keys(new) else None
@@ -201,7 +207,8 @@ class LimitState:
         stored = replace(new, at=self._now, previous=self._row.position)
         return Write(records=[stored], rows=[(key, None) for key in index_keys(old)])
 
-    def _wake_at(self) -> int | None:
+    def wake_at(self) -> int | None:
+        """Return when a worker should wake the jobs in line, or `None` if a call has to end first."""
         return 0 if self.room() > 0 else self.retry_at()
 
     def _expires_at(self) -> int | None:
@@ -213,13 +220,19 @@ class LimitState:
 class LimitStates:
     """The counts that one `Decision` reads and changes. Call `writes` last.
 
-    A count follows the bounds in `declared`. If its limit is not there, it keeps those that it was last used with.
+    A count follows the bounds that `app` declares. If its limit is not there, it keeps those that it was last used with.
     """
 
-    def __init__(self, reader: Reader, now: int, declared: Mapping[str, Bounds] | None = None) -> None:
+    def __init__(self, reader: Reader, now: int, app: AppContext | None = None) -> None:
         self._reader = reader
         self._now = now
-        self._declared = declared or {}
+        self._declared: Mapping[str, Bounds] = {}
+        self._served: set[str] = set()
+        self._dead_workers: frozenset[int] = frozenset()
+        if app is not None:
+            self._declared = app.limits
+            self._served.update(*app.running_workers.copy().values())
+            self._dead_workers = app.dead_workers
         self._counts: dict[bytes, LimitState] = {}
         self._jobs: dict[bytes, Write] = {}
 
@@ -241,11 +254,12 @@ class LimitStates:
         for count in self.load(wanted):
             if count.room(job) <= 0:
                 return count
-            if count.has_waiters and job not in count.reservations and self._has_earlier_waiter(count, rank):
+            if count.has_waiters and job not in count.reservations and self.has_earlier_waiter(count, rank):
                 return count
         return None
 
-    def _has_earlier_waiter(self, count: LimitState, rank: bytes) -> bool:
+    def has_earlier_waiter(self, count: LimitState, rank: bytes) -> bool:
+        """Return whether a job is in line for a count before a `limit_rank`."""
         rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
         return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
 
@@ -277,21 +291,39 @@ class LimitStates:
         prefix = keys.waiters_prefix(Topic.LIMIT + count.key)
         rows = first_rows(self._reader, prefix, limit)
         self.load(key for row in rows for key in row.record.awaited_limits)
-        pauses = get_all(self._reader, [keys.pause_key("handler", row.record.handler) for row in rows])
+        runnable = self._runnable({row.record.handler for row in rows})
         for row in rows:
             if count.room() <= 0:
                 return
             job = keys.key_of(row.record)
             if job in self._jobs:
                 continue
-            if pauses[keys.pause_key("handler", row.record.handler)]:  # It would not use a reservation.
-                self._jobs[job] = change(row, "wake", self._now)
-            else:
+            if row.record.handler in runnable:
                 self._jobs[job] = self._grant(count, row)
+            else:
+                self._jobs[job] = change(row, "wake", self._now)
         if not rows or isinstance(rows, LastPage):
             count.has_waiters = False
         else:
             count.has_waiters = bool(first_rows(self._reader, prefix, 1, rows[-1].key + b"\x00"))
+
+    def _runnable(self, handlers: set[str]) -> set[str]:
+        """Return those of some handlers that have a worker and are not paused."""
+        if not handlers <= self._served:
+            for number, worker in read_listed_workers(self._reader).items():
+                if number not in self._dead_workers:
+                    self._served.update(worker.handlers)
+        pauses = get_all(self._reader, [keys.pause_key("handler", name) for name in sorted(handlers)])
+        return {name for name in handlers & self._served if not pauses[keys.pause_key("handler", name)]}
+
+    def drop_useless_reservations(self, count: LimitState) -> None:
+        """Take back the room of the jobs that were cancelled or paused, or lost their worker, after they were woken."""
+        rows = get_all(self._reader, [keys.JOBS + job for job in count.reservations])
+        jobs = [row.record for row in rows.values() if row]
+        runnable = self._runnable({job.handler for job in jobs})
+        for job in jobs:
+            if job.status in FINISHED or not (job.owner or job.handler in runnable):
+                del count.reservations[keys.key_of(job)]
 
     def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:
         """Wake the first job in line for `count`, or move it to the line of another count that it needs."""
@@ -317,7 +349,20 @@ class LimitStates:
 
 def check_counts(app: AppContext, wanted: list[bytes], now: int, reader: Reader, _: object) -> Write:
     """Return the write that wakes the waiters of some counts, as far as the app's bounds allow."""
-    counts = LimitStates(reader, now, app.limits)
+    counts = LimitStates(reader, now, app)
     for count in counts.load(wanted):
+        if count.reservations and count.room() <= 0:
+            counts.drop_useless_reservations(count)
         counts.wake_waiters(count)
     return combine(counts.writes())
+
+
+def _find_dead_workers(source: Store) -> frozenset[int]:
+    listed = read_listed_workers(source)
+    return frozenset(number for number, worker in listed.items() if not is_alive(source, worker.owner))
+
+
+def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
+    """Find the listed workers that have died, and then apply `check_counts`."""
+    app.dead_workers = yield Read(lambda _: _find_dead_workers(app.ctx.store))
+    return appended((yield Decision(partial(check_counts, app, wanted, app.ctx.now()))))

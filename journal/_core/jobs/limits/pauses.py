@@ -39,7 +39,7 @@ def set_paused(
 
 
 def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
-    """Return the writes that end every `RetryAfter` that holds an effect, and wake the first jobs in line."""
+    """Return the writes that end every `RetryAfter` that holds an effect. A worker then wakes the jobs in line."""
     prefixes = [keys.count_key(limit) for limit in read_saved_effects(reader)[effect].limits]
     prefixes.append(keys.count_key("", keys.count_key(effect)))
     wanted = []
@@ -52,8 +52,6 @@ def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
         return []
     for count in held:
         count.held_until = 0
-    for count in held:
-        counts.wake_waiters(count)
     return counts.writes()
 
 

@@ -14,6 +14,7 @@ from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
+from journal._format.records import JobRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
 from journal._support.marks import is_nested
 from journal.errors import JournalError, RetryAfter
@@ -58,7 +59,7 @@ class Permit:
         spec: CallSpec,
         key: bytes,
         arguments: Callable[[], Any],
-        job: bytes = b"",
+        job: JobRecord | None = None,
         since: int = 0,
     ) -> None:
         self.since = since
@@ -67,7 +68,9 @@ class Permit:
         self._spec = spec
         self._key = key
         self._arguments = arguments
-        self._job = job
+        self._job, self._priority = b"", 0
+        if job is not None:
+            self._job, self._priority = keys.key_of(job), job.priority
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
         self._counted_at = 0
@@ -93,7 +96,7 @@ class Permit:
         if self.since or not self._job or not self._spec.limits:
             return
         self.since, first = self._app.ctx.now(), self.counts()[0]
-        if (yield Read(partial(has_just_joined, count=first, since=self.since), basis=set())):
+        if (yield Read(partial(has_just_joined, count=first, priority=self._priority, since=self.since), basis=set())):
             raise Delayed(first)
 
     def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
@@ -103,7 +106,7 @@ class Permit:
         """
         app, wanted = self._app, self.counts()
         self.since = self.since or now
-        rank = keys.limit_rank(0, self.since, self._job or b"\xff")
+        rank = keys.limit_rank(self._priority, self.since, self._job or b"\xff")
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
@@ -112,7 +115,7 @@ class Permit:
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
             self._counted_at = app.ctx.now()
-            counts = LimitStates(reader, self._counted_at, app.limits)
+            counts = LimitStates(reader, self._counted_at, app)
             counts.add(rows)
             if blocker := counts.find_blocker(wanted, self._job, rank):
                 raise Delayed(blocker.key, blocker.retry_at(), is_ahead=bool(blocker.clock_error))
@@ -139,6 +142,32 @@ class Permit:
         """Apply `confirm_start` to the counts that the call has just taken."""
         return confirm_start(self._app, self.counts(), self._counted_at)
 
+    def keep_place(self, key: bytes) -> Steps[None]:
+        """Reserve the next room in a count for a call outside a job, if all the jobs in line have come after it."""
+        app, now = self._app, self._app.ctx.now()
+        self._job = self._job or b"\xff" + pack_u64(app.ctx.store.owner) + pack_u64(next(app.permits))
+        rank = keys.limit_rank(self._priority, self.since, self._job)
+
+        def decide(reader: Reader, _: object) -> Write:
+            counts = LimitStates(reader, now, app)
+            (count,) = counts.load([key])
+            if count.has_waiters and self._job not in count.reservations and not counts.has_earlier_waiter(count, rank):
+                count.reserve(self._job)
+            return combine(counts.writes())
+
+        yield Decision(decide)
+
+    def give_up_place(self) -> Steps[None]:
+        """Undo `keep_place`."""
+        now = self._app.ctx.now()
+
+        def decide(reader: Reader, _: object) -> Write:
+            counts = LimitStates(reader, now, self._app)
+            counts.cancel_reservations(self.counts(), self._job)
+            return combine(counts.writes())
+
+        yield Decision(decide)
+
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
         number, self._number = self._number, 0
@@ -148,7 +177,7 @@ class Permit:
         app.held_permits.discard(number)
 
         def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, app.ctx.now(), app.limits)
+            counts = LimitStates(reader, app.ctx.now(), app)
             counts.release(wanted, app.ctx.store.owner, number)
             return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
@@ -185,7 +214,7 @@ class Permit:
         self.was_delayed = True
 
         def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, now, app.limits)
+            counts = LimitStates(reader, now, app)
             for count in counts.load(wanted):
                 count.held_until = max(count.held_until, until)
             return combine(counts.writes())
@@ -202,7 +231,7 @@ def confirm_start(app: AppContext, wanted: Iterable[bytes], counted_at: int) -> 
 
     def move_start(earlier: int, reader: Reader, _: object) -> Write:
         now = app.ctx.now()
-        counts = LimitStates(reader, now, app.limits)
+        counts = LimitStates(reader, now, app)
         for count in counts.load(rated):
             count.forget_start(earlier)
             if retry_at := count.next_start_at():
@@ -228,7 +257,7 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
     call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
     prefix = keys.HOLDERS + pack_u64(owner)
     held = [row.record.count for row in scan_valid(reader, prefix, prefix_end(prefix))]
-    counts = LimitStates(reader, app.ctx.now(), app.limits)
+    counts = LimitStates(reader, app.ctx.now(), app)
     for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
         for permit in set(count.holders.get(owner, ())) - app.held_permits:
             counts.release([count.key], owner, permit)
@@ -249,7 +278,7 @@ def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:
 
 
 def _free_slots(app: AppContext, owner: int, now: int, reader: Reader, _: object) -> Write:
-    counts = LimitStates(reader, now, app.limits)
+    counts = LimitStates(reader, now, app)
     held = counts.load(row.record.count for row in first_rows(reader, keys.HOLDERS + pack_u64(owner), PAGE_RECORDS))
     for count in held:
         count.holders.pop(owner, None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
 from datetime import tzinfo
 from typing import Any, Final, Literal
@@ -106,6 +106,8 @@ class AppContext(msgspec.Struct, kw_only=True):
         on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
+        running_workers: The names of the handlers of each worker or `recover` call in this process, by its ID.
+        dead_workers: The IDs of the listed workers that were dead or silent when the limits were last reviewed.
         permits: Numbers for the slots that this handle takes in limits.
         held_permits: Those of them that calls are holding, or are about to take.
     """
@@ -122,6 +124,8 @@ class AppContext(msgspec.Struct, kw_only=True):
     handlers: dict[str, HandlerSpec] = {}
     limits: dict[str, Bounds] = {}
     declared: frozenset[str] = frozenset()
+    running_workers: dict[int, Collection[str]] = {}
+    dead_workers: frozenset[int] = frozenset()
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
     held_permits: set[int] = set()
 
@@ -131,9 +135,9 @@ def declaration(kind: str, name: str, is_keyed: bool) -> str:
     return f"{kind} {name!r} {'with' if is_keyed else 'without'} once_per="
 
 
-def limit_declaration(name: str) -> str:
-    """Return the text by which a worker shows that one of its functions uses a limit."""
-    return f"limit {name!r}"
+def limit_declaration(name: str, *, has_by: bool) -> str:
+    """Return the text by which a worker shows that one of its functions uses a limit, as a whole or by value."""
+    return f"limit {name!r}" + " by value" * has_by
 
 
 def declares_effect(declared: Iterable[str], name: str) -> bool:

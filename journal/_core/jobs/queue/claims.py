@@ -447,7 +447,7 @@ class Queue:
         is, so that the usual rules choose the next one.
         """
         now = self._app.ctx.now()
-        counts = limits.LimitStates(reader, now, self._app.limits)
+        counts = limits.LimitStates(reader, now, self._app)
         counts.load(key for choice in choices for key in choice.counts)
         writes, blocked, full = [], {}, set()
         for choice in choices:

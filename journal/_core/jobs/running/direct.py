@@ -15,7 +15,7 @@ from journal._core.effects.protocol import EffectCall
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.limits import permits
-from journal._core.jobs.limits.limits import check_counts
+from journal._core.jobs.limits.limits import review_counts
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede
@@ -25,7 +25,7 @@ from journal._core.requests import CallbackError, Context, DeadlineError, Pause,
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
-from journal._store import Conflict, Decision, Receipt, Row, Write
+from journal._store import Conflict, Receipt, Row, Write
 from journal._support import redaction
 
 T = TypeVar("T")
@@ -53,14 +53,18 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
             return (yield from permit.releasing(attempt()))
         except Delayed as delayed:
             permit.was_delayed = True
-            name, retry_at = delayed.limit_name() or spec.name, delayed.retry_at
-            if delayed.is_ahead:
-                yield Decision(partial(check_counts, app, list(permit.counts()), app.ctx.now()))
-        if spec.limits and retry_at is None:  # There may be no worker to notice a dead holder.
-            yield from permits.free_slots_of_dead_owners(app)
+            name, retry_at, count = delayed.limit_name() or spec.name, delayed.retry_at, delayed.count
+        if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
+            yield from permit.keep_place(count)
+            changed = yield from permits.free_slots_of_dead_owners(app)
+            changed += yield from review_counts(app, [count])
+            if changed:
+                app.on_change()
+                continue
         try:
             yield pause
         except DeadlineError:
+            yield from permit.give_up_place()
             raise errors.LimitExceededError(name, retry_at) from None
 
 

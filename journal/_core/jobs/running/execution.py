@@ -277,7 +277,7 @@ class Execution:
     def note_started(self, open_call: OpenCall, spec: CallSpec, permit: Permit) -> None:
         """Note that an effect or step no longer waits for a limit or a pause, and has used the job's place in line."""
         self.replay.unblock(open_call)
-        if spec.limits or permit.was_delayed:
+        if (spec.limits or permit.was_delayed) and set(self.job.awaited_limits) <= set(permit.counts()):
             self.limited_since = 0
 
     def defers_cancellation(self, open_call: OpenCall) -> bool:

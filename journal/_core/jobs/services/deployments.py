@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container
 from functools import partial
+from itertools import islice
 
 from journal import _store as store
-from journal._core.jobs.limits.limits import LimitStates, check_counts
+from journal._core.jobs.limits.limits import LimitState, LimitStates
 from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
@@ -18,21 +19,31 @@ from journal._format.job_index import Topic
 from journal._store import PAGE_RECORDS, Decision, Reader, Write, prefix_end
 
 
-def review_limits(app: AppContext) -> Steps[Changed]:
-    """Apply this app's bounds to the counts that have waiters, in case they were raised or the clock was wrong."""
-    changed: Changed = []
-    start = b""
-    while rows := (yield Read(partial(first_rows, prefix=keys.SATURATED, limit=PAGE_RECORDS, start=start))):
-        wanted = [row.record.count for row in rows]
-        changed += appended((yield Decision(partial(check_counts, app, wanted, app.ctx.now()))))
-        start = rows[-1].key + b"\x00"
-    return changed
+def find_neglected(app: AppContext, start: bytes) -> Steps[tuple[list[bytes], bytes]]:
+    """Read a page of the counts that have waiters. Return those that need a review, and where the next page starts.
+
+    That is `b""` after the last page. While a deployment lasts, any process may store its own bounds in a count.
+    """
+    span = max(start, keys.SATURATED), prefix_end(keys.SATURATED)
+    rows = yield Read(lambda reader: list(islice(store.scan_valid(reader, *span), PAGE_RECORDS)), basis=set())
+    now, neglected = app.ctx.now(), []
+    for row in rows:
+        bounds = app.limits.get(keys.split_count_key(row.record.count)[0])
+        count = LimitState(row.record.count, row, bounds, now)
+        wake_at = count.wake_at()
+        is_late = wake_at is not None and wake_at < (row.record.check_at or store.TIME_MAX)
+        if is_late or count.reservations or count.clock_error:
+            neglected.append(count.key)
+    if len(rows) < PAGE_RECORDS:
+        return neglected, b""
+    return neglected, rows[-1].key + b"\x00"
 
 
 def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
     """Wake the jobs of `handlers` that wait for a limit or a paused effect which a deployment has removed.
 
-    It counts as removed if neither this app nor any live worker declares the effect, or uses the limit.
+    It counts as removed if neither this app nor any live worker declares the effect, or uses the limit in the same
+    way: as a whole, or by value.
     """
     held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.declared)]
     if not held:
@@ -59,9 +70,9 @@ def _held_topics(reader: Reader) -> list[bytes]:
 def _is_declared(topic: bytes, declared: Collection[str]) -> bool:
     if topic.startswith(Topic.RESUMPTION):
         return declares_effect(declared, topic[1:].decode())
-    name, _ = keys.split_count_key(topic[1:])
+    name, value = keys.split_count_key(topic[1:])
     # A count without a name is a `RetryAfter`, which ends by itself.
-    return not name or limit_declaration(name) in declared
+    return not name or limit_declaration(name, has_by=bool(value)) in declared
 
 
 def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, reader: Reader, _: object) -> Write:

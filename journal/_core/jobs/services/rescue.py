@@ -7,9 +7,9 @@ from collections.abc import Container, Mapping
 from journal import _store as store
 from journal._core.jobs.changes import endings
 from journal._core.jobs.model import reading
-from journal._core.jobs.model.declarations import HandlerSpec
+from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.states import Changed, appended, claim_position
-from journal._core.requests import Context, Read, Steps
+from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import JobRecord
 from journal._store import prefix_end
@@ -17,7 +17,7 @@ from recovery.retry import Retry
 
 
 def rescue(
-    ctx: Context, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]
+    app: AppContext, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]
 ) -> Steps[Changed]:
     """Release or park the jobs that are claimed but no longer running.
 
@@ -33,12 +33,12 @@ def rescue(
             ending = endings.release(job)
         elif job.handler in handlers or job.status == "cancelled":
             if job.owner not in alive:
-                alive[job.owner] = yield reading.ask_if_alive(ctx, job.owner)
+                alive[job.owner] = yield reading.ask_if_alive(app.ctx, job.owner)
             if alive[job.owner]:
                 continue
             retry = handlers[job.handler].retry if job.handler in handlers else Retry()
             ending = endings.death(job, retry, "the process died during the job")
         else:
             continue
-        changed += appended((yield endings.end_execution(row, ending, ctx.now())))
+        changed += appended((yield endings.end_execution(app, row, ending, app.ctx.now())))
     return changed

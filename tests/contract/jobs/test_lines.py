@@ -1,0 +1,150 @@
+"""The line of a limit: its order, and which of its jobs get the room."""
+
+import threading
+from typing import Any
+
+import pytest
+
+from journal import App
+from tests.contract.jobs.test_limits import LIMITED, seconds
+from tests.support.apps import DAY
+from tests.support.service import Site, status
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until
+
+
+def service(site: Site, app: App, *names: str, rate: tuple[int, int] = (1, 1), by: Any = None) -> list[Any]:
+    """Declare one handler per name, all of which call the same limited effect. Return the effect and the handlers."""
+    limit = app.limit("provider", rate=rate)
+    if by is not None:
+        limit = limit.by(by)
+
+    @app.effect(once_per=lambda order: order, limit=limit)
+    def send(order: str) -> None:
+        site.done.append((order, seconds(site)))
+
+    def work(order: str) -> None:
+        send(order)
+
+    return [send, *(app.handler(name=name)(work) for name in names)]
+
+
+def submit(handler: Any, *orders: str) -> list[Any]:
+    return list(handler.submit_all((order, order) for order in orders))
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_priority_orders_the_line_of_a_call(site: Site, app: App, kind: str) -> None:
+    @getattr(app, kind)(limit=app.limit("smtp", rate=(1, 3)))
+    def send(subject: str) -> None:
+        site.done.append(subject)
+
+    @app.handler(priority=lambda subject: {"reset": 1, "survey": -1}.get(subject, 0))
+    def mail(subject: str) -> None:
+        send(subject)
+
+    submit(mail, "news 1", "news 2", "survey")
+    site.recover()
+    site.clock.advance(1)
+    submit(mail, "news 3", "reset")
+    site.run()
+
+    assert site.done == ["news 1", "reset", "news 2", "news 3", "survey"]
+
+
+def test_jobs_without_a_worker_let_others_pass_and_keep_their_places(site: Site) -> None:
+    _, bulk = service(site, site.deploy(), "bulk")
+    submit(bulk, "b1", "b2", "b3")
+    site.recover()
+    _, urgent = service(site, site.deploy(), "urgent")
+    submit(urgent, "u1", "u2")
+    site.recover()
+    site.recover(after=1)
+    service(site, site.deploy(), "bulk", "urgent")
+    site.run()
+
+    assert site.done == [("b1", 0), ("u1", 1), ("b2", 2), ("b3", 3), ("u2", 4)]
+
+
+def test_direct_call_passes_jobs_without_a_worker(site: Site) -> None:
+    send, work = service(site, site.deploy(wait_timeout=0), "work")
+    submit(work, *map(str, range(20)))
+    site.recover()
+    site.clock.advance(1)
+    send("direct")
+
+    assert site.done == [("0", 0), ("direct", 1)]
+
+
+def test_direct_call_goes_after_earlier_jobs_and_before_later_ones(site: Site, app: App) -> None:
+    send, work = service(site, app, "work")
+    submit(work, "first", "earlier")
+    site.recover()
+    with app.worker():
+        direct = BackgroundCall(lambda: send("direct"))
+        direct.wait_until_blocked()
+        site.clock.advance(0.5)
+        (later,) = submit(work, "later")
+        wait_until(lambda: status(later) == LIMITED)
+        site.clock.advance(0.5)
+        wait_until(lambda: len(site.done) == 2)
+        wait_until(lambda: any(row.record.reservations for row in app.journal._store.scan(b"\x39", b"\x3a", 1)))
+        site.clock.advance(1)
+        direct.result()
+
+    assert site.done == [("first", 0), ("earlier", 1), ("direct", 2)]
+
+
+def test_job_that_is_cancelled_after_it_was_woken_gives_up_its_room(site: Site, app: App) -> None:
+    (send,) = service(site, app, rate=(2, 1))
+
+    @app.handler
+    def work(order: str) -> None:
+        send(order)
+        if order == "c":
+            work.job("d").cancel()
+
+    submit(work, "a", "b", "c", "d", "e")
+    site.run()
+
+    assert site.done == [("a", 0), ("b", 0), ("c", 1), ("e", 1)]
+
+
+def test_raised_bound_applies_to_a_job_that_an_old_release_has_put_in_line(cluster: Site) -> None:
+    new, old = cluster.deploy(), cluster.start()
+    service(cluster, new, "work", rate=(2, DAY))
+    _, work = service(cluster, old, "work", rate=(1, DAY))
+    has_started, has_recovered = threading.Event(), threading.Event()
+
+    @new.handler
+    def block(_: str) -> None:
+        has_started.set()
+        has_recovered.wait(TIMEOUT_SECONDS)
+
+    submit(block, "the only slot")
+    with new.worker():
+        has_started.wait(TIMEOUT_SECONDS)
+        _, second = submit(work, "a", "b")
+        old.recover()
+        has_recovered.set()
+        second.result(TIMEOUT_SECONDS)
+
+    assert cluster.done == [("a", 0), ("b", 0)]
+
+
+def test_shorter_period_applies_to_the_jobs_in_line(site: Site) -> None:
+    submit(service(site, site.deploy(), "work", rate=(1, DAY))[1], "a", "b")
+    site.recover()
+    service(site, site.deploy(), "work", rate=(1, 10))
+    site.run()
+
+    assert site.done == [("a", 0), ("b", 10)]
+
+
+@pytest.mark.parametrize("old_by,start", [(None, 0), (lambda order: "all", 10)])
+def test_jobs_leave_the_line_after_by_has_changed(site: Site, old_by: Any, start: int) -> None:
+    submit(service(site, site.deploy(), "work", rate=(1, 10), by=old_by)[1], "a", "b", "c", "d")
+    site.recover()
+    service(site, site.deploy(), "work", rate=(1, 10), by=lambda order: order)
+    site.run()
+
+    assert site.done == [("a", 0), ("b", start), ("c", start), ("d", start)]
