@@ -279,8 +279,8 @@ class Admin:
         """Retry or cancel many jobs at once: those in a result of `Admin.preview`. Return how many were changed.
 
         A job that has changed since the preview is skipped. The jobs are changed in batches, so if the call is
-        interrupted, repeat it with the same preview. If jobs wait for each other in a circle, cancelling one can let
-        another start. That job has then changed, and needs a new preview.
+        interrupted, repeat it with the same preview. Jobs that wait for each other in a circle may then need a new
+        preview.
 
         `actor` is your name and `reason` your explanation; both are stored. `accept_changes` applies to each retried
         job, as in `Job.retry`. With `force=True`, a cancelled job does not clean up. Without it, a job that is cleaning

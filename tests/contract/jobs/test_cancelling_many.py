@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from journal import App, JobCancelledError
+from journal import App, Cancelled, JobCancelledError
 from journal._core.jobs.changes import batches, cancelling
 from journal.admin import Applied
 from journal.app.worker.services import Services
@@ -120,7 +120,7 @@ def test_bulk_cancel_starts_none_of_its_jobs(site: Site, app: App, jobs: Any) ->
     assert (applied, site.done, statuses(app)) == (Applied(7, 0), [], {"cancelled"})
 
 
-def test_bulk_cancel_ends_jobs_that_wait_for_each_other(site: Site, app: App) -> None:
+def test_bulk_cancel_starts_no_job_of_a_circle(site: Site, app: App) -> None:
     mail = site.effect("mail")
 
     @app.handler
@@ -129,10 +129,43 @@ def test_bulk_cancel_ends_jobs_that_wait_for_each_other(site: Site, app: App) ->
             work.job(other).result()
         mail()
 
-    work.submit_all([("a", "b"), ("b", "a")])
+    work.submit_all([("a", "b"), ("b", "c"), ("c", "d"), ("d", "e"), ("e", "a"), ("outside", "c")])
     site.recover()
     applied = site.admin.apply(site.admin.preview("cancel"), progress=lambda _: site.recover(), **BY)
-    assert (applied, site.done) == (Applied(2, 0), [])
+    assert (applied, site.done) == (Applied(6, 0), [])
+
+
+@pytest.mark.parametrize("way", ["bulk", "tree"])
+def test_job_that_cleans_up_starts_none_that_is_cancelled_with_it(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    mail, undo = site.effect("mail"), site.effect("undo")
+
+    @app.handler(on_cancel="raise")
+    def book(_: None) -> None:
+        try:
+            app.wait_for("approval")
+        except Cancelled:
+            undo()
+            raise
+
+    @app.handler
+    def follow(number: int) -> None:
+        with contextlib.suppress(JobCancelledError):
+            book.job("a").result()
+        mail()
+
+    def submit() -> None:
+        book.submit(None, id="a")
+        follow.submit_all((str(number), number) for number in range(5))
+
+    root = tree(site, submit, 1)
+    if way == "bulk":
+        site.admin.apply(site.admin.preview("cancel"), progress=lambda _: site.recover(), **BY)
+    else:
+        cancel_and_die(root, monkeypatch)
+    site.recover()
+    assert (site.done, statuses(app)) == (["undo"], {"cancelled"})
 
 
 def test_bulk_cancel_frees_a_slot_only_after_its_waiters_are_cancelled(site: Site, app: App) -> None:

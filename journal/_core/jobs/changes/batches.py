@@ -1,27 +1,31 @@
 """Changing many jobs, a batch per commit, in an order in which no change lets another of these jobs start.
 
-A job is put off while its change would release another, which is behind it in its group or waits for its end. So the
-loop can be interrupted after any commit. The last jobs are those that are running, because their end frees their slots
-in limits, and those that wait for each other in a circle. If a circle spans two commits, a worker can claim a job that
-the first one has released.
+A job comes before those whose end would release it: the first job of its group, and the jobs that it waits for. So the
+loop can be interrupted after any commit, and a job that cleans up can end at any time. The running jobs are last, because
+their end frees their slots in limits. No order suits jobs that wait for each other in a circle, so their waits are first
+replaced by timers.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Final
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
 
-from journal._core.jobs.model import reading
+from journal._core.jobs.model import reading, states
 from journal._core.jobs.model.states import appended
 from journal._core.requests import Callback, Context, Steps, Together
-from journal._format.job_index import key_of
+from journal._format.job_index import Topic, key_of
 from journal._format.records import JobRecord
-from journal._store import Decision, Reader, Row, Write
+from journal._store import TIME_MAX, Decision, Reader, Row, Write
 
 BATCH_JOBS: Final = 64
 """Jobs per commit. This bounds how long other writers wait."""
+_CIRCLE_NS: Final = 600_000_000_000
+"""When a job of a circle resumes if the loop is interrupted. This is long enough to change a large selection."""
 
 Change = Callable[[Reader, Row[JobRecord], int], Write]
 """Returns the write that changes a job at a time. It is empty if the change does not apply."""
@@ -36,44 +40,66 @@ def change_all(
     progress: Callable[[int], object] | None = None,
 ) -> Steps[int]:
     """Change jobs, and return how many. Skip those that someone else has changed after the position `through`."""
-    remaining = {key_of(job): job for job in sorted(jobs, key=_rank)}
-    total = len(remaining)
     own: set[int] = set()
 
-    def is_chosen(key: bytes, position: int) -> bool:
-        return key in remaining and (position <= through or position in own)
-
-    def decide(key: bytes, at: int, may_release: bool, reader: Reader, cache: dict[Any, Any]) -> Write:
-        row = reading.read_again(reader, remaining[key])
-        if row is None or not (is_chosen(key, row.position) or ("released", key) in cache):
+    def decide(change: Change, job: JobRecord, at: int, reader: Reader, _: object) -> Write:
+        row = reading.read_again(reader, job)
+        if row is None or (row.position > through and row.position not in own):
             return Write()
-        write = change(reader, row, at)
-        changed = [record for record in write.records if isinstance(record, JobRecord)]
-        released = {key_of(job) for job in changed if is_chosen(key_of(job), job.previous)} - {key}
-        if (released or row.record.owner) and not may_release:
-            return Write()
-        cache.update({("released", other): True for other in released})
-        return write
+        return change(reader, row, at)
 
-    for may_release in (False, True):
-        keys: list[bytes] = []
-        while len(keys) != len(remaining):  # until a pass changes nothing
-            keys = list(remaining)
-            for start in range(0, len(keys), BATCH_JOBS):
-                batch = keys[start : start + BATCH_JOBS]
-                results = yield Together([Decision(partial(decide, key, ctx.now(), may_release)) for key in batch])
-                for key, result in zip(batch, results, strict=True):
-                    if isinstance(result, BaseException):
-                        raise result
-                    if rows := appended(result):
-                        own.update(row.position for row in rows)
-                        del remaining[key]
-                if progress is not None:
-                    yield Callback(progress, (total - len(remaining),))
-            remaining = dict(reversed(remaining.items()))  # A job may wait for an earlier or a later one.
-    return total - len(remaining)
+    def commit(change: Change, batch: list[JobRecord]) -> Steps[int]:
+        results = yield Together([Decision(partial(decide, change, job, ctx.now())) for job in batch])
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
+            own.update(row.position for row in appended(result))
+        return sum(bool(appended(result)) for result in results)
+
+    # A job that has no record yet may turn out to be behind the first job of any group.
+    remaining = {key_of(job): job for job in sorted(jobs, key=lambda job: (_is_first_of_group(job), job.operation))}
+    ordered = [remaining.pop(key) for key in _waiters_first(remaining)]
+    in_circles = list(remaining.values())
+    for batch in _batches(in_circles):
+        yield from commit(partial(_stop_waiting, change), batch)
+    count = 0
+    for batch in _batches(sorted(ordered + in_circles, key=lambda job: bool(job.owner))):
+        count += yield from commit(change, batch)
+        if progress is not None:
+            yield Callback(progress, (count,))
+    return count
 
 
-def _rank(job: JobRecord) -> tuple[bool, int]:
-    """Put the first job of a group last. It could release a job that stays, whose end then releases the next."""
-    return bool(job.order) and job.place != "behind", job.operation
+def _batches(jobs: list[JobRecord]) -> list[list[JobRecord]]:
+    return [jobs[start : start + BATCH_JOBS] for start in range(0, len(jobs), BATCH_JOBS)]
+
+
+def _stop_waiting(change: Change, reader: Reader, row: Row[JobRecord], at: int) -> Write:
+    """Return the write after which only a timer wakes a waiting job, if `change` applies to that job."""
+    job = row.record
+    if job.status != "waiting" or job.place != "suspended" or not change(reader, row, at).records:
+        return Write()
+    return states.change(row, "watch", at, topics=(), due_at=min(job.due_at or TIME_MAX, at + _CIRCLE_NS))
+
+
+def _waiters_first(jobs: dict[bytes, JobRecord]) -> list[bytes]:
+    """Sort the keys of jobs so that each is before those that it waits for. Omit circles, and what they wait for."""
+    firsts = {(job.handler, job.order): key for key, job in jobs.items() if _is_first_of_group(job)}
+    sorter = TopologicalSorter[bytes](dict.fromkeys(jobs, ()))
+    for key, job in jobs.items():
+        awaited = [topic[1:] for topic in job.topics if topic.startswith(Topic.JOB)]
+        if job.place == "behind":
+            awaited.append(firsts.get((job.handler, job.order), b""))
+        for other in filter(jobs.__contains__, awaited):
+            sorter.add(other, key)
+    with contextlib.suppress(CycleError):
+        sorter.prepare()
+    keys: list[bytes] = []
+    while ready := sorter.get_ready():
+        keys += ready
+        sorter.done(*ready)
+    return keys
+
+
+def _is_first_of_group(job: JobRecord) -> bool:
+    return bool(job.order) and job.place != "behind"
