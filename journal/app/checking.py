@@ -45,7 +45,9 @@ def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) 
                 pool.submit(contextvars.copy_context().run, partial(_check_job, opener, session, row, payload))
                 for row, payload in zip(page, payloads, strict=True)
             ]
-            findings += filter(None, [trial.result() for trial in trials])
+            for row, payload, trial in zip(page, payloads, trials, strict=True):
+                if finding := trial.result() or _check_order(session, row, payload):
+                    findings.append(finding)
             done += len(page)
             if progress is not None:
                 progress(done, len(jobs))
@@ -101,6 +103,18 @@ def _check_job(opener: SessionOpener, session: Session, row: Row[JobRecord], pay
     else:
         return None
     return Finding("jobs", row.position or job.operation, problem, kind=kind, handler=job.handler, id=job.op_id)
+
+
+def _check_order(session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
+    """Report a job whose recorded `ordered_by` value is not the one that this code gives to new jobs like it."""
+    job = row.record
+    if job.order in (None, intake.try_order(session.ctx, session.app.handlers[job.handler], payload)):
+        return None
+    problem = (
+        f"job {job.op_id!r} of handler {job.handler!r} was queued before ordered_by= was added, removed or changed, so "
+        "later jobs could overtake it; let it finish before you deploy this code"
+    )
+    return Finding("jobs", row.position, problem, kind="reordered", handler=job.handler, id=job.op_id)
 
 
 def _find_stranded_wait(trial: Execution, ending: Ending) -> str | None:

@@ -448,3 +448,26 @@ def test_worker_leaves_the_lookup_of_an_effect_that_it_does_not_declare(site: Si
     site.deploy().recover()
 
     assert site.app.journal.head() == head
+
+
+ORDERS = {"none": None, "account": lambda transfer: transfer[0], "currency": lambda transfer: transfer[1]}
+
+
+@pytest.mark.parametrize("old,new", [("none", "account"), ("account", "none"), ("account", "currency")])
+def test_check_reports_the_jobs_whose_order_a_deployment_would_break(site: Site, old: str, new: str) -> None:
+    def release(order: str) -> Any:
+        app = site.deploy()
+
+        @app.handler(ordered_by=ORDERS[order])
+        def book(transfer: tuple[str, str]) -> None:
+            app.wait_for("approval")
+
+        return book
+
+    book = release(old)
+    book.submit(("ann", "EUR"), id="started")
+    site.recover()
+    book.submit(("bob", "EUR"), id="unseen")
+    assert findings(site.app) == []
+    release(new)
+    assert findings(site.app) == [("started", "reordered")]
