@@ -27,7 +27,7 @@ from journal._support.redaction import error_text
 from journal.app.results import RESULT_STATUSES
 from journal.app.session import Session, SessionOpener
 from journal.app.worker.runner import Runner
-from journal.app.worker.services import SWEEP_SECONDS, Services
+from journal.app.worker.services import SWEEP_SECONDS, Service, Services
 from journal.app.worker.slots import Ended, Slots, Task
 from journal.errors import CorruptRecordError, JournalBusyError, JournalUnavailableError
 from journal.values import Cursor, Recovered
@@ -182,7 +182,8 @@ class Dispatcher:
 
     def _seconds_until_due(self, state: WorkerState) -> float:
         seconds = (state.duties.next_at() - state.session.ctx.now()) / 1e9
-        return min(max(seconds, _PAUSE_SECONDS_MIN), POLL_SECONDS)
+        turns = [service.due_at - time.monotonic() for service in state.services if service.has_more]
+        return min(max(min([seconds, *turns]), _PAUSE_SECONDS_MIN), POLL_SECONDS)
 
     def _current_state(self) -> WorkerState:
         """Pick up new declarations, and continue on a new handle if a storage failure has closed the old one."""
@@ -263,18 +264,32 @@ class Dispatcher:
             self._collect()
 
     def _run_services(self, state: WorkerState) -> bool:
-        has_progressed, now = False, time.monotonic()
+        has_progressed = False
         for service in state.services:
+            now = time.monotonic()
             if now >= service.due_at and not self._is_stopping:
                 service.due_at = now + SWEEP_SECONDS  # after an error
+                had_more, service.has_more = service.has_more, False
                 try:
-                    has_more = service.function()
+                    service.has_more = service.function()
                 except Exception as error:  # noqa: BLE001 - one service must not stop the others
                     self._report(error, service.name)
                 else:
-                    service.due_at = now if has_more else now + service.interval
-                    has_progressed |= has_more
+                    service.due_at = self._next_turn(service, now, had_more=had_more)
+                    has_progressed |= service.has_more
         return has_progressed
+
+    def _next_turn(self, service: Service, started: float, *, had_more: bool) -> float:
+        """Return when to call a service again.
+
+        A round claims only a few jobs. So a service with a long task, such as a flood of submissions or a large tree to
+        cancel, leaves half of the time to the jobs, if there are any.
+        """
+        if not service.has_more:
+            return started + service.interval
+        if had_more and self.is_background and (self._slots.tasks or self._endings):
+            return started + 2 * (time.monotonic() - started)
+        return started
 
     def _collect(self) -> None:
         for ended in self._slots.collect():

@@ -42,13 +42,15 @@ _RETENTION_SECONDS: Final = 60
 class Service:
     """A duty that the dispatcher calls in its own thread, every `interval` seconds.
 
-    `function` does a bounded amount of work. If it returns true, it has achieved something, and is called again at once.
+    `function` does a bounded amount of work. If it returns true, it has achieved something, and is called again soon.
+    `has_more` is its last result.
     """
 
     name: str
     interval: float
     function: Callable[[], bool]
     due_at: float = -math.inf
+    has_more: bool = False
 
 
 class Services:
