@@ -303,6 +303,8 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
 
     if job.place == "ready":
         due = pack_u64(job.ready_at or job.at) + pack_u64(job.ready_after)
+        if job.debounced_at:
+            due = pack_u64(job.debounced_at) + pack_u64(job.debounced_after)
         yield lane_prefix(job) + pack_u64(PRIORITY_MAX - job.priority) + due + operation
     elif job.place == "checking":
         yield TIMERS + pack_u64(0) + JOBS + key

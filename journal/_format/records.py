@@ -312,7 +312,8 @@ class JobRecord(Stored, frozen=True, tag=7):
         assignee: The ID of the only worker that may claim a ready job, or 0.
         is_new: Whether the job has never been claimed.
         is_unprepared: Whether the handler's `labels` or `priority` function has not succeeded for the job yet.
-        debounced_at: The submission time of the first job that this one replaced, or 0.
+        debounced_at: Until a debounced job is claimed, the submission time of the first job of its burst; otherwise 0.
+        debounced_after: The `operation` of that job. The two fields are the burst's place in every line.
         topics: The things whose change wakes the job. See `Topic`.
         gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
         awaited_limits: The counts of the limits that a delayed call or execution has to take together.
@@ -390,6 +391,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     cleans_up: bool = False
     cancellation: Cancellation | None = None
     forces_children: bool = False
+    debounced_after: int = 0
 
 
 class CallRecord(Stored, frozen=True, tag=8):

@@ -340,3 +340,63 @@ def test_handlers_take_turns_beyond_the_first_page_of_ready_jobs(
     site.recover()
 
     assert site.done == [0, "a", 1, "b", 2, "c", 3, "d"]
+
+
+@pytest.mark.parametrize("by_site", [False, True])
+def test_busiest_value_keeps_its_place_while_a_limit_holds_up_the_queue(site: Site, app: App, by_site: bool) -> None:
+    search = app.limit("search", rate=(1, 1))
+
+    @app.handler(ordered_by=lambda page: page, debounce=(2, 4), limit=search.by(lambda _: 1) if by_site else search)
+    def reindex(page: str) -> None:
+        site.done.append(page)
+
+    submit_each(reindex, "old0", "old1", "old2", "old3", "old4")
+    for second in range(9):
+        reindex.submit_all([(f"new{second}", f"new{second}"), (f"home{second}", "home")])
+        site.recover()
+        site.recover(after=1)
+
+    assert site.done == ["old0", "old1", "old2", "old3", "old4", "new0", "home", "new1"]
+
+
+def test_burst_keeps_the_place_and_the_priority_of_its_first_job(site: Site) -> None:
+    index = recording(site, ordered_by=lambda edit: edit[0], priority=lambda edit: edit.count("!"), debounce=5)
+    for edit in ("a1", "b1", "c1!", "a2", "c2"):
+        index.submit(edit, id=edit)
+        site.recover()
+    site.run()
+    assert site.done == ["c2", "a2", "b1"]
+
+
+@pytest.mark.parametrize("options", [{"priority": lambda _: 0}, {"ordered_by": lambda number: number, "debounce": 0}])
+def test_jobs_start_while_their_process_keeps_submitting(
+    site: Site, monkeypatch: pytest.MonkeyPatch, options: Any
+) -> None:
+    work = recording(site, **options)
+    admit, numbers = services.Services.admit, iter(range(1, 6))
+    done_at_submission = []
+
+    def admit_and_submit(duties: services.Services) -> bool:
+        has_more = admit(duties)
+        if number := next(numbers, None):
+            work.submit(number, id=str(number))
+            done_at_submission.append(len(site.done))
+        return has_more
+
+    monkeypatch.setattr(services.Services, "admit", admit_and_submit)
+    work.submit(0, id="0")
+    site.recover()
+    assert done_at_submission == [0, 1, 2, 3, 4]
+
+
+def test_burst_keeps_the_slot_for_which_its_job_was_woken(site: Site, app: App) -> None:
+    @app.handler(ordered_by=lambda page: page, debounce=0, limit=app.limit("search", rate=(1, 10)).by(lambda _: 1))
+    def reindex(page: str) -> None:
+        site.done.append(page)
+
+    submit_each(reindex, "first", "home", "other")
+    site.recover()
+    site.clock.advance(10)
+    app.handler(name="edit")(lambda _: reindex.submit("home", id="again")).submit(None, id="a")
+    site.recover()
+    assert site.done == ["first", "home"]

@@ -93,7 +93,8 @@ class Queue:
         worker: The worker's ID, under which jobs can be assigned to it.
         is_stale: Whether `invalidate` was called since the last survey.
         next_timer_at: When this worker should fire the first row of `TIMERS`.
-        unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach.
+        unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach before any job
+            is chosen by priority, or 0.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
         blocked: The handlers whose limits are full, each with the time at which they may have room.
     """
@@ -277,7 +278,7 @@ class Queue:
 
     def needs_intake(self) -> bool:
         """Return whether `admit` has anything to do."""
-        self._read_submitted()
+        self._read_submitted(position=1)
         return bool(self.unadmitted)
 
     def admit(self) -> Steps[list[Row[Any]]]:
@@ -293,14 +294,14 @@ class Queue:
         self.observe(progress.changed)
         return progress.changed
 
-    def _read_submitted(self) -> None:
+    def _read_submitted(self, position: int) -> None:
         streams = set()
         while self._submitted:
             streams.add(self._submitted.popleft())
         if streams:
             for handler in self.handlers.values():
                 if handler.stream in streams:
-                    self._note_backlog(handler, 1)
+                    self._note_backlog(handler, position)
 
     # Choosing
 
@@ -389,7 +390,7 @@ class Queue:
         `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
         `has_suspect` is whether one of those is a job whose process has died twice.
         """
-        self._read_submitted()
+        self._read_submitted(position=0)  # If these held up the claims too, a loop that submits would stop all jobs.
         outcome = Round()
         excluded = {LaneKind.SUSPECT} if has_suspect else set()
         if self._is_isolating:
@@ -429,7 +430,7 @@ class Queue:
         if write is None:
             is_isolated = keys.lane_kind(job) is LaneKind.ISOLATED
             fields.update(choice.job.fields, owner=self._app.ctx.store.owner, worker=self._app.process)
-            fields["cleans_up"] = choice.handler.on_cancel == "raise"
+            fields.update(cleans_up=choice.handler.on_cancel == "raise", debounced_at=0, debounced_after=0)
             claim = change(
                 choice.job.row, "claim", now, is_new=False, assignee=job.assignee, is_isolated=is_isolated, **fields
             )
@@ -455,7 +456,7 @@ class Queue:
             key = keys.key_of(job)
             own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
             was_in_line = bool(job.awaited_limits) and job.awaited_limits == own_counts
-            since = job.limited_since if was_in_line else now
+            since = job.limited_since if was_in_line else job.debounced_at or now
             blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
             if blocker is None and not choice.needs_slot:
                 continue

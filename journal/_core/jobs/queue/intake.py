@@ -11,7 +11,7 @@ import msgspec
 
 from journal import _store as store
 from journal._codec.keys import check_name
-from journal._core.jobs.limits.limits import counts_for
+from journal._core.jobs.limits.limits import LimitStates, counts_for
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import Debounce, HandlerSpec
@@ -266,24 +266,33 @@ def _place(reader: Reader, handler: HandlerSpec, jobs: list[NewJob], at: int) ->
 def _debounce(
     reader: Reader, handler: str, debounce: Debounce, jobs: list[NewJob], busy: set[bytes], at: int
 ) -> list[Write]:
-    """Act like `_place`, but let the last job of each group replace those that have not started."""
+    """Act like `_place`, but let the last job of each group replace those that have not started, and take their place."""
     groups: dict[bytes, list[NewJob]] = {}
     for job in jobs:
         groups.setdefault(job.fields["order"], []).append(job)
+    counts = LimitStates(reader, at)
     writes, replaced = [], []
-    for order, (*earlier, last) in groups.items():
+    for order, arrivals in groups.items():
         prefix = keys.ORDER_GROUPS + keys.name_key(handler) + order
         queued = list(store.scan_valid(reader, prefix, store.prefix_end(prefix))) if order in busy else []
-        unstarted = [NewJob(row) for row in queued if row.record.is_new]
-        replaced += unstarted + earlier
+        burst = [NewJob(row) for row in queued if row.record.is_new] + arrivals
+        replaced += burst[:-1]
 
-        oldest = (unstarted + earlier + [last])[0].row.record
-        debounced_at = oldest.debounced_at or oldest.submitted_at
-        not_before = last.row.record.submitted_at + debounce.quiet
+        first, last = burst[0].row.record, burst[-1].row.record
+        debounced_at = first.debounced_at or first.submitted_at
+        not_before = last.submitted_at + debounce.quiet
         if debounce.maximum is not None:
             not_before = min(not_before, debounced_at + debounce.maximum)
-        is_behind = len(unstarted) < len(queued)
-        writes.append(enqueue(last, at, not_before, is_behind=is_behind, debounced_at=debounced_at))
+        place = {
+            "is_behind": any(not row.record.is_new for row in queued),
+            "priority": max(job.fields.get("priority", job.row.record.priority) for job in burst),
+            "debounced_at": debounced_at,
+            "debounced_after": first.debounced_after or first.operation,
+        }
+        writes.append(enqueue(burst[-1], at, not_before, **place))
+        for count in counts.load(first.awaited_limits):
+            if count.reservations.pop(keys.key_of(first), None) and max(not_before, last.not_before) <= at:
+                count.reserve(keys.key_of(last))
 
     watched = reading.get_all(reader, [store.WATCHED + keys.key_of(job.row.record) for job in replaced])
     for job in replaced:
@@ -291,7 +300,7 @@ def _debounce(
         writes.append(first_write(job, cancellation))
         if watched[store.WATCHED + keys.key_of(job.row.record)]:
             writes += topics.wake_watchers(reader, job.row.record, at)
-    return writes
+    return writes + counts.writes()
 
 
 def find_error(ctx: Context, handler: HandlerSpec, row: Row[JobRecord], payload: bytes) -> str | None:
