@@ -27,7 +27,7 @@ CALLS: Final = b"\x2c"  # job + digest of kind and key -> CallRecord
 CALLERS: Final = b"\x2d"  # digest of kind and key + job -> CallRecord of an effect, step, watch or enqueue
 GROUP_HEADS: Final = b"\x31"  # handler + order -> the JobRecord in ORDER_GROUPS whose turn it is
 SUBMISSIONS: Final = b"\x32"  # digest of stream, epoch and op_id -> SubmissionRecord
-CHILDREN: Final = b"\x33"  # parent job + time + number + digest -> SubmissionRecord
+CHILDREN: Final = b"\x33"  # parent or ancestor + time + number + digest -> SubmissionRecord
 LABELS: Final = b"\x34"  # digest of handler, stream, epoch and op_id -> LabelRecord
 LABELLED: Final = b"\x35"  # digest of a label + time + number + digest -> LabelRecord
 PAUSES: Final = b"\x36"  # kind + name -> PauseRecord, while paused or retired
@@ -106,6 +106,8 @@ class Topic(bytes, Enum):
     """A worker declares the effects and steps that the job requires."""
     DESCENDANTS = b"d"
     """The job's descendants have been cancelled."""
+    DELETED_JOB = b"e"
+    """A source of a wait that is always ready: a finished job that retention had deleted. No job waits for it."""
     END_OF_ATTEMPT = b"f"
     """The effect with this key is no longer in flight."""
     NEW_PROCESS = b"n"
@@ -150,6 +152,18 @@ def split_job_key(key: bytes) -> tuple[str, int]:
 def key_of(job: JobRecord) -> bytes:
     """Return a job's `job_key`."""
     return job_key(job.handler, job.operation)
+
+
+def job_name(handler: str, op_id: str) -> bytes:
+    """Return a digest that a job shares with any later job that reuses its ID."""
+    return digest(encode((handler, op_id)))
+
+
+def parent_name(job: JobRecord) -> bytes:
+    """Return the `job_name` of a job's parent, or nothing if it has none."""
+    if not job.parent:
+        return b""
+    return job_name(split_job_key(job.parent)[0], job.parent_id)
 
 
 def callee_key(kind: str, encoded_key: bytes) -> bytes:
@@ -268,7 +282,7 @@ def app_keys(record: records.AppRecord) -> tuple[bytes, ...]:
             key = submission_key(record.stream, record.epoch, record.op_id)
             if not record.parent:
                 return (key,)
-            return key, CHILDREN + record.parent + _submission_rank(record, key)
+            return key, CHILDREN + (record.ancestor or record.parent) + _submission_rank(record, key)
         case records.LabelRecord():
             key = labels_key(record.handler, record.stream, record.epoch, record.op_id)
             return key, *[label_prefix(*label) + _submission_rank(record, key) for label in record.labels]

@@ -24,6 +24,8 @@ ERASED: Final = b""
 """The value of a `proof`, `result`, `arguments` or `value` field after erasure. Valid JSON is never empty."""
 ERASED_PREFIX: Final = b"erased:"
 """Precedes the `fingerprint` of an operation whose payload was erased."""
+FORGOTTEN: Final = ERASED_PREFIX + b"forgotten"
+"""The `fingerprint` of an operation whose ID may be used again. It stays only to hold its stream's sequence."""
 
 
 class _Labelled(IntEnum):
@@ -176,12 +178,14 @@ class PrunedRecord(Stored, frozen=True, tag=6):
         key: If this replaces an accepted outcome or a step's result, the digest of its row key; otherwise `None`. A
             record with a key is a *tombstone*, which keeps the effect or step from running again.
         guarantee: The guarantee of the pruned effect.
+        attempts: The number of its last attempt, or 0. A late success of another attempt is a duplicate.
     """
 
     first: int
     at: int
     key: bytes | None = None
     guarantee: Guarantee | None = None
+    attempts: int = 0
 
 
 class ExpiredId(Stored, frozen=True, tag=1):
@@ -189,6 +193,7 @@ class ExpiredId(Stored, frozen=True, tag=1):
 
     Attributes:
         finished_at: When its last job finished.
+        parent: The `parent_name` of its jobs.
     """
 
     finished_at: int
@@ -199,6 +204,7 @@ class ExpiredId(Stored, frozen=True, tag=1):
     sequence: int
     position: int
     fingerprint: bytes
+    parent: bytes = b""
 
 
 class ExpiredKey(Stored, frozen=True, tag=2):
@@ -206,11 +212,15 @@ class ExpiredKey(Stored, frozen=True, tag=2):
 
     Attributes:
         finished_at: When its last caller finished.
+        is_none: Whether it succeeded with the result `None`. Only then is its `request` kept.
     """
 
     finished_at: int
     key: bytes
     guarantee: Guarantee | None
+    attempts: int = 0
+    is_none: bool = False
+    request: bytes | None = None
 
 
 class TombstoneRecord(Stored, frozen=True, tag=21):
@@ -499,6 +509,7 @@ class SubmissionRecord(Stored, frozen=True, tag=10):
         number: The operation's place in its `submit_all`.
         not_before: The end of the delay, or 0.
         parent: As in `JobRecord`, like `parent_id` and `root`.
+        ancestor: If retention has deleted the parent, the `job_key` of the nearest ancestor that it has kept.
     """
 
     stream: str
@@ -510,6 +521,7 @@ class SubmissionRecord(Stored, frozen=True, tag=10):
     parent: bytes = b""
     parent_id: str = ""
     root: int = 0
+    ancestor: bytes = b""
 
 
 class LabelRecord(Stored, frozen=True, tag=11):

@@ -11,6 +11,7 @@ from journal._format.records import (
     ACCEPTED,
     CLEARED,
     FAILED,
+    FORGOTTEN,
     INTENT,
     LATE,
     PRECEDING,
@@ -130,6 +131,8 @@ def stream_row(record: OperationRecord | ResetRecord) -> tuple[bytes, bytes]:
 def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     """Return the keys of the index rows that point to a record until another record supersedes it."""
     if isinstance(record, OperationRecord):
+        if record.fingerprint == FORGOTTEN:
+            return ()
         return (identity_key(record.stream, record.epoch, record.op_id),)
     if isinstance(record, EffectEntry):
         name, phase = shorten(record.key), record.phase

@@ -18,6 +18,7 @@ from journal._core.jobs.limits import permits
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.reading import info_of
 from journal._core.jobs.queue import intake, schedules
+from journal._core.removal.forgetting import Forgetting
 from journal._core.requests import Steps
 from journal._format.records import JobRecord, OutboxRow
 from journal._runtime.async_driver import AsyncRuntime, running_loop
@@ -75,6 +76,14 @@ class Session:
         self.journal = journal
         self.handle = journal._handle  # noqa: SLF001 - App is a layer over the same handle
         self.handle.forget_after = registry.periods.forget_after if registry.periods else None
+        if self.handle.forget_after is not None:
+            self.handle.ctx.forgetter = Forgetting(
+                self.handle.ctx,
+                self.handle.forget_after,
+                registry.handlers,
+                registry.callees,
+                has_reducer=self.handle.hooks.reducer is not None,
+            )
         # Callbacks are checked when they are decorated, so one context serves both drivers.
         self.ctx = msgspec.structs.replace(self.handle.ctx, is_async=True)
         self.app = AppContext(

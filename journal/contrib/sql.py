@@ -34,7 +34,10 @@ _INSTALL: Final = {
     "sqlite": [_CREATE],
 }
 # The row comes first, so that a concurrent attempt waits here until this transaction has ended.
-_INSERT: Final = "INSERT INTO journal_once (id, created_ns) VALUES (:id, :now) ON CONFLICT (id) DO NOTHING RETURNING id"
+_INSERT: Final = (
+    "INSERT INTO journal_once (id, created_ns) VALUES (:id, :now) ON CONFLICT (id) DO UPDATE "
+    "SET created_ns = excluded.created_ns, result = NULL WHERE journal_once.created_ns <= :forgotten RETURNING id"
+)
 _SELECT: Final = "SELECT created_ns, result FROM journal_once WHERE id = :id"
 _UPDATE: Final = "UPDATE journal_once SET result = :result WHERE id = :id AND result IS NULL RETURNING id"
 _DELETE: Final = "DELETE FROM journal_once WHERE created_ns < :before RETURNING 1"
@@ -63,8 +66,8 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
 
     Raises:
         RuntimeError: The connection is in a transaction, the call is outside an effect, or the effect has already
-            called `http.send`, `smtp.send` or `sql.once`. Also raised if the effect's key was reused after the app's
-            `forget_after`, and `prune` has not deleted the old row.
+            called `http.send`, `smtp.send` or `sql.once`. Also raised if the row is older than the effect by more than
+            half of the app's `forget_after`. A row that is older by all of it is ignored.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -73,7 +76,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         check_function(function, "function")
         database = adapt(connection)
     with _exclusively(database), database.atomic():
-        if not database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
+        if not database.execute(_INSERT, id=call.key, now=call.now, forgotten=call.forgotten):
             return call.stored(database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
         text, result = call.encode(function())
         _check_updated(database.execute(_UPDATE, id=call.key, result=text))
@@ -99,7 +102,7 @@ async def once_async(connection: Any, function: Callable[[], Awaitable[T]], *, r
         database = adapt_async(connection)
     with _exclusively(database):
         async with database.atomic():
-            if not await database.execute(_INSERT, id=call.key, now=call.attempt.entry.at):
+            if not await database.execute(_INSERT, id=call.key, now=call.now, forgotten=call.forgotten):
                 return call.stored(await database.execute(_SELECT, id=call.key))  # type: ignore[no-any-return]  # as `returns`
             text, result = call.encode(await function())
             _check_updated(await database.execute(_UPDATE, id=call.key, result=text))
@@ -142,8 +145,7 @@ def prune(connection: Any, before: datetime) -> int:
     `once` adds a row for each effect, to remember that it has changed the database. **If an effect is retried after its
     row is deleted, it makes its change again.** So choose a time before the start of the oldest unfinished job.
 
-    If the app has `forget_after`, which lets old keys be used again, delete the rows before they reach that age.
-    Otherwise a new effect with an old key raises `RuntimeError`. The age of a row is measured by the app's clock.
+    The age of a row is measured by the app's clock.
 
     `connection` is a psycopg, sqlite3, Django or SQLAlchemy connection. If it is in a transaction, you must commit
     that. Otherwise the call commits by itself.
@@ -172,12 +174,17 @@ async def prune_async(connection: Any, before: datetime) -> int:
 
 
 class _Call:
-    """The parts of `once` that need no database."""
+    """The parts of `once` that need no database. A row from the time `forgotten` or before belongs to an earlier effect."""
 
     def __init__(self, helper: str, returns: Any) -> None:
         self.attempt = use_helper(helper)
         self.key = current_attempt().idempotency_key
         self._codec = _CODEC.of(returns, "returns")
+        entry = self.attempt.entry
+        self.now = max(entry.at, entry.first_at)
+        self.forgotten = -1
+        if self.attempt.forget_after is not None:
+            self.forgotten = entry.first_at - max(self.attempt.forget_after, 1)
 
     def encode(self, result: T) -> tuple[str, T]:
         """Return the text to store, and the result as a later attempt would read it."""
@@ -202,7 +209,7 @@ class _Call:
         return self._codec.load(text.encode())
 
     def _check_age(self, created_ns: int) -> None:
-        """Refuse a row that may belong to an earlier effect, whose key the app has forgotten.
+        """Refuse a row that is not quite as old as `forget_after`, but may still belong to an earlier effect.
 
         An old backup can also make an effect look younger than its row, so neither answer would be safe. Half of the
         period leaves room for clocks that differ.

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from msgspec.structs import replace
 
 from journal import _store
-from journal._core.effects.ledger import advance, phase_of, read_state
+from journal._core.effects.ledger import advance, phase_of, read_state, row_keys
 from journal._core.effects.reading import read_events
+from journal._core.log import tombstones
 from journal._core.requests import Context, Steps
-from journal._format.records import ACCEPTED, LATE, PRECEDING, VIA_RUN, EffectEntry
+from journal._format.records import ACCEPTED, AT_MOST_ONCE, LATE, PRECEDING, VIA_RUN, EffectEntry
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]
@@ -48,8 +47,11 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
         write = _store.Write(space_class=_store.SpaceClass.OUTCOME)
         # If another thread has sent it, the key may already have a new intent with the same fields.
         if id(unsent) in ctx.unsent:
-            with contextlib.suppress(EffectPrunedError):
+            try:
                 state = read_state(reader, intent.key)
+            except EffectPrunedError:
+                write = _after_pruning(reader, ending) or write
+            else:
                 if state is not None and state.record == intent:
                     write = advance(state, [replace(ending, previous=state.position)], _store.SpaceClass.OUTCOME)
                 elif ending.phase is ACCEPTED and _is_lost(reader, state, intent):
@@ -59,7 +61,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                     last = replace(ending, previous=PRECEDING, operation=0, request=None)
                     write = advance(state, [first, last], _store.SpaceClass.OUTCOME)
                 elif ending.via is VIA_RUN:
-                    event = replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
+                    event = _as_late(ending)
                     is_recorded = state and any(row.record == ending for row in read_events(reader, state))
                     if not is_recorded and not any(reader.get(_store.index_keys(event))):
                         write.records = [event]
@@ -67,6 +69,24 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
         return write
 
     return _store.Decision(decide)
+
+
+def _as_late(ending: EffectEntry) -> EffectEntry:
+    return replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
+
+
+def _after_pruning(reader: _store.Reader, ending: EffectEntry) -> _store.Write | None:
+    """Return the write that gives a pruned effect a record again, if `ending` shows that it has happened twice."""
+    (row,) = reader.get(row_keys(ending.key)[1:2])
+    if row is None or ending.phase is not ACCEPTED or ending.guarantee is not AT_MOST_ONCE:
+        return None
+    tombstone = tombstones.key_of(row)
+    if tombstone.attempts in (0, ending.attempts):
+        return None
+    write = tombstones.remove_key(row, ending.at)
+    write.records = [tombstones.accepted_event(tombstone, ending.key), _as_late(ending), *write.records]
+    write.space_class = _store.SpaceClass.OUTCOME
+    return write
 
 
 def _is_lost(reader: _store.Reader, state: _store.Row[EffectEntry] | None, intent: EffectEntry) -> bool:

@@ -22,6 +22,7 @@ from journal._core.validation import check_int, check_iterable, check_stream
 from journal._format.records import (
     ERASED_PREFIX,
     CompactionRecord,
+    JobRecord,
     OperationRecord,
     ReplicaRecord,
     ResetRecord,
@@ -48,10 +49,14 @@ Commit = Callable[[_Request, list[OperationRecord]], Steps[_store.Receipt | _sto
 
 
 class Encoded(msgspec.Struct, frozen=True):
-    """Operations for `append` that are already encoded, by op_id, and the function that commits them."""
+    """Operations for `append` that are already encoded, by op_id, and the function that commits them.
+
+    `parent` is the job that submits them, if any.
+    """
 
     drafts: dict[str, Draft]
     commit: Commit
+    parent: JobRecord | None = None
 
 
 def extended(request: _Request, extra: _store.Write) -> _Request:
@@ -89,9 +94,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     if replica is not None:
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     schema = schema or hooks.schema
-    commit = None
+    commit, parent = None, None
     if type(operations) is Encoded:
-        op_ids, drafts, commit = list(operations.drafts), operations.drafts, operations.commit
+        op_ids, drafts = list(operations.drafts), operations.drafts
+        commit, parent = operations.commit, operations.parent
     else:
         op_ids, drafts = encode_operations(schema, stream, operations)
     epoch = hooks.epochs.get(stream, FIRST_EPOCH)
@@ -117,7 +123,8 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         epoch = _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()])
         if epoch.number == number:
             for op_id, draft in new.items():
-                if row := reply.rows[_store.identity_key(stream, number, op_id)]:
+                row = reply.rows[_store.identity_key(stream, number, op_id)]
+                if row and not (ctx.forgetter and (yield from ctx.forgetter.forget_id(row, parent))):
                     results[op_id] = _answer_repeat(schema, tombstones.operation_of(row), epoch, actor, draft)
         else:
             results.clear()

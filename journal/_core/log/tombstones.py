@@ -5,11 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from journal._format.records import ERASED_PREFIX, ExpiredId, ExpiredKey, OperationRecord, PrunedRecord, TombstoneRecord
+from msgspec.structs import replace
+
+from journal._format.records import (
+    ACCEPTED,
+    ERASED,
+    ERASED_PREFIX,
+    VIA_RESOLVE,
+    EffectEntry,
+    ExpiredId,
+    ExpiredKey,
+    OperationRecord,
+    PrunedRecord,
+    TombstoneRecord,
+)
 from journal._store import Row, Write, encode, index_keys, tombstone_key
 
 Tombstone = ExpiredId | ExpiredKey
 
+NONE: Final = b"null"
+"""The only result that a tombstone keeps, as JSON."""
 _RECORD_BYTES_MAX: Final = 4_000
 """A record then fits one page of LMDB. Reading one tombstone decodes all the others of its record."""
 
@@ -32,7 +47,7 @@ def operation_of(row: Row[Any]) -> Row[OperationRecord]:
     """Return the operation of a row in `IDENTITIES`. A deleted one looks as if it had been erased."""
     if isinstance(row.record, OperationRecord):
         return row
-    expired: ExpiredId = _find(row)
+    expired: ExpiredId = find(row)
     operation = OperationRecord(
         stream=expired.stream,
         epoch=expired.epoch,
@@ -49,16 +64,31 @@ def operation_of(row: Row[Any]) -> Row[OperationRecord]:
 
 def key_of(row: Row[Any]) -> ExpiredKey | PrunedRecord:
     """Return the tombstone of a row in `PRUNED`."""
-    return row.record if isinstance(row.record, PrunedRecord) else _find(row)
+    return row.record if isinstance(row.record, PrunedRecord) else find(row)
 
 
-def _find(row: Row[Any]) -> Any:
+def find(row: Row[Any]) -> Any:
+    """Return the tombstone of a row that points to a `TombstoneRecord`."""
     return next(each for each in row.record.tombstones if tombstone_key(each) == row.key)
 
 
+def accepted_event(tombstone: ExpiredKey | PrunedRecord, encoded_key: bytes) -> EffectEntry:
+    """Return an event that can take the place of an effect's tombstone. Its result is `None`, or counts as erased."""
+    guarantee: Any = tombstone.guarantee
+    event = EffectEntry(ACCEPTED, encoded_key, 0, 0, 0, tombstone.attempts, guarantee, 0, via=VIA_RESOLVE, proof=ERASED)
+    event = replace(event, reason="its record had been deleted")
+    if isinstance(tombstone, PrunedRecord):
+        return replace(event, at=tombstone.at, first_at=tombstone.at)
+    if tombstone.is_none:
+        event = replace(event, proof=NONE, request=tombstone.request)
+    return replace(event, at=tombstone.finished_at, first_at=tombstone.finished_at)
+
+
 def remove_key(row: Row[Any], at: int) -> Write:
-    """Return the write that removes the tombstone of a row in `PRUNED`, and keeps the others of its record."""
+    """Return the write that removes the tombstone of a row, and keeps the others of its record."""
     removed = key_of(row)
     others = [each for each in getattr(row.record, "tombstones", ()) if each is not removed]
     rows = [(key, None) for key in index_keys(row.record)]
-    return Write(records=pack(others, at), rows=rows, rewrites=[(row.position, PrunedRecord(row.position, at))])
+    return Write(
+        {row.key: row.position}, pack(others, at), rows=rows, rewrites=[(row.position, PrunedRecord(row.position, at))]
+    )

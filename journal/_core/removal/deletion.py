@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+import msgspec
+
 from journal import _store as store
 from journal._core.log import tombstones
 from journal._format.records import CONTENT_FIELDS, LogRecord, PrunedRecord
@@ -72,6 +74,10 @@ class Deletion:
             yield from zip(remaining, (row.record for row in rows), strict=False)
             remaining = remaining[len(rows) :]
 
+    def read_log(self, positions: Iterable[int]) -> dict[int, Any]:
+        """Read records by position."""
+        return dict(self._load(positions))
+
     def row(self, key: bytes) -> Row[Any] | None:
         """Return a row that was read."""
         return next(self._rows_in(store.key_range(key)), None)
@@ -109,6 +115,15 @@ class Deletion:
         self._rows.update(dict.fromkeys(index_keys(row.record)))
         self.prune(row.position)
         self._superseded.add(store.superseded(row.position, row.record))
+
+    def is_deleted(self, key: bytes) -> bool:
+        """Return whether the write deletes a row."""
+        return self._rows.get(key, b"") is None
+
+    def replace(self, row: Row[Any], **fields: Any) -> None:
+        """Delete a record, and append a copy with `fields` changed."""
+        self.delete(row)
+        self.append(msgspec.structs.replace(row.record, **fields))
 
     def prune(self, position: int) -> None:
         """Delete a record that has no index rows, and no earlier version that stays."""

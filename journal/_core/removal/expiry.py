@@ -2,7 +2,7 @@
 
 A job goes with its calls, events and labels. An effect or step goes with its last call, and an operation with its last
 job. If the operation has to stay, each deleted job leaves a *marker*: a `JobRecord` with `is_expired` and no content, so
-that the operation does not look like a new job.
+that the operation does not look like a new job. The children of a deleted job pass to its nearest kept ancestor.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from journal import _store as store
 from journal._codec.keys import decode_key
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, states
+from journal._core.log import tombstones
 from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal import needed
@@ -43,6 +44,7 @@ class Scope(msgspec.Struct):
         cutoff: Whatever finished by this time has expired.
         forget_cutoff: Whatever finished by this time needs no tombstone.
         unsettled: The encoded keys of the effects that need an operation, by its position or identity, once read.
+        reused: The position of an operation whose ID is to be forgotten whatever its time, or 0.
     """
 
     ctx: Context
@@ -52,6 +54,7 @@ class Scope(msgspec.Struct):
     cutoff: int
     forget_cutoff: int
     unsettled: dict[object, set[bytes]] | None = None
+    reused: int = 0
 
 
 class _Stream(msgspec.Struct, frozen=True):
@@ -81,11 +84,14 @@ class Expiry:
         jobs = self._without_awaited(
             [row for row in rows if self._is_own(row.record) and not needed.is_active(row.record)]
         )
-        deletion.read(prefixes=[table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS)])
+        prefixes = [table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS)]
+        children = [keys.CHILDREN + key_of(row.record) for row in jobs if row.record.parent]
+        deletion.read(keys=[_submission_key(row.record) for row in jobs], prefixes=prefixes + children)
         calls = {row.position: deletion.rows(CALLS + key_of(row.record)) for row in jobs}
         self._read_callees(chain(*calls.values()))
 
         expired, deleted_calls, resume_at = [], [], None
+        ancestors: dict[bytes, bytes] = {}
         for row in jobs:
             job, own_calls = row.record, calls[row.position]
             if any(self._is_needed(call.record, [row]) for call in own_calls):
@@ -95,13 +101,19 @@ class Expiry:
                 deletion.delete(event)
             finished_at = max([job.at, *(self._changed_at(call.record) for call in own_calls)])
             deleted_calls += [(call, job.at) for call in own_calls]
-            if max(len(own_calls), len(events)) >= ROWS_PER_PREFIX_MAX:
+            child_count = 0
+            if job.parent and (submission := deletion.row(_submission_key(job))):
+                deletion.guard(submission.key, submission.position)
+                ancestors[key_of(job)] = submission.record.ancestor or job.parent
+                child_count = len(deletion.keys(keys.CHILDREN + key_of(job)))
+            if max(len(own_calls), len(events), child_count) >= ROWS_PER_PREFIX_MAX:
                 resume_at = resume_at or row.key
             else:
                 deletion.delete(row)
                 expired.append(states.expiry_marker(job, finished_at))
         self._delete_calls(deleted_calls)
         self._delete_operations(expired, {job.operation for job in expired}, self._read_streams(expired))
+        self._pass_on_children(ancestors)
         return resume_at
 
     def expire_direct_calls(self, rows: list[Call]) -> None:
@@ -140,19 +152,32 @@ class Expiry:
                 free.append(row)
         return free
 
+    def _pass_on_children(self, ancestors: dict[bytes, bytes]) -> None:
+        """Link the children of deleted jobs to an ancestor that stays. `ancestors` has that of each job so far."""
+        deletion = self._deletion
+        kept: dict[bytes, bytes] = {}
+        for job, ancestor in sorted(ancestors.items()):  # Ancestors come first.
+            kept[job] = kept.get(ancestor, ancestor)
+            deletion.forbid_new_rows(keys.CHILDREN + job)
+            for child in deletion.rows(keys.CHILDREN + job):
+                if not deletion.is_deleted(child.key):
+                    deletion.replace(child, ancestor=kept[job])
+                    # A cancellation that is going through the tree could miss the child.
+                    deletion.forbid_new_rows(keys.WAITERS + keys.Topic.DESCENDANTS, [])
+
     # Effects and steps
 
     def _read_callees(self, calls: Iterable[Call]) -> None:
         callees = [row.record for row in calls if _has_callee(row.record)]
         self._deletion.read(
-            keys=[key for call in callees for key in _state_keys(call)],
+            keys=[key for call in callees for key in reading.state_keys(call)],
             prefixes=[_late_prefix(call) for call in callees if call.kind == "effect"],
             listed=[_callers_prefix(call) for call in callees if call.is_keyed],
         )
 
     def _state_of(self, call: CallRecord) -> Row[Any] | None:
         """Return the row of an effect's last event, of a step's result, or of the tombstone of either."""
-        rows = map(self._deletion.row, _state_keys(call) if _has_callee(call) else ())
+        rows = map(self._deletion.row, reading.state_keys(call) if _has_callee(call) else ())
         return next(filter(None, rows), None)
 
     def _late_events(self, call: CallRecord) -> list[Row[EffectEntry]]:
@@ -187,36 +212,45 @@ class Expiry:
             if _has_callee(row.record) and not row.record.outer:
                 prefix = _callers_prefix(row.record)
                 by_callee[prefix].append(row.record)
-                used_at[prefix] = max(used_at[prefix], finished_at, self._changed_at(row.record))
+                used_at[prefix] = max(used_at[prefix], finished_at, row.record.at, self._changed_at(row.record))
+        heirs: dict[bytes, int] = {}
         for prefix, own in by_callee.items():
             if own[0].is_keyed:
                 callers = self._deletion.keys(prefix)
                 if others := callers.keys() - {prefix + call.job for call in own}:
                     # If another worker deleted that call meanwhile, the effect would stay without any.
                     self._deletion.guard(min(others), callers[min(others)])
+                    heirs[min(others)] = used_at[prefix]
                     continue
                 self._deletion.forbid_new_rows(prefix)
             self._delete_callee(own[0], used_at[prefix])
+        self._pass_on_times(heirs)
+
+    def _pass_on_times(self, heirs: dict[bytes, int]) -> None:
+        """Give calls that stay the time at which a deleted caller last used their key, unless theirs will be later."""
+        deletion = self._deletion
+        deletion.read(keys=heirs)
+        rows = {key: row for key in heirs if (row := deletion.row(key)) and row.record.at < heirs[key]}
+        deletion.read(keys=[JOBS + row.record.job for row in rows.values()])
+        for key, row in rows.items():
+            job = deletion.row(JOBS + row.record.job)
+            if job is None or (not needed.is_active(job.record) and job.record.at < heirs[key]):
+                deletion.replace(row, at=heirs[key], previous=0)
 
     def _delete_callee(self, call: CallRecord, used_at: int) -> None:
         """Delete an effect or step. A key that names a job needs no tombstone, because that of the job's ID covers it."""
         deletion, state = self._deletion, self._state_of(call)
         if state is not None and isinstance(state.record, records.TombstoneRecord):
             return
-        for key in _state_keys(call):
+        for key in reading.state_keys(call):
             deletion.guard(key, 0)
         if call.kind == "effect":
             deletion.forbid_new_rows(_late_prefix(call))
             self._deleted_effects.add(call.key)
         for row in filter(None, [state, *self._late_events(call)]):
             deletion.delete(row)
-        if state is not None and call.is_keyed and _may_have_run(state):
-            guarantee = getattr(state.record, "guarantee", None)
-            self._add_tombstone(ExpiredKey(used_at, store.digest(_state_keys(call)[0]), guarantee))
-
-    def _add_tombstone(self, tombstone: ExpiredId | ExpiredKey) -> None:
-        if tombstone.finished_at > self._scope.forget_cutoff:
-            self._deletion.add_tombstone(tombstone)
+        if state is not None and call.is_keyed and _may_have_run(state) and used_at > self._scope.forget_cutoff:
+            deletion.add_tombstone(_tombstone_of(call, state.record, used_at))
 
     # Operations
 
@@ -246,9 +280,8 @@ class Expiry:
         if not all(groups.values()):  # Another worker has just deleted them.
             raise SplitError
         jobs = [rows[0].record for rows in groups.values()]
-        deletion.read(
-            keys=[*map(_identity_key, jobs), *map(_submission_key, jobs), *map(_labels_key, expired)],
-        )
+        deletion.read(keys=[*map(_submission_key, jobs), *map(_labels_key, expired)])
+        operations = deletion.read_log(positions)
         markers: dict[int, list[JobRecord]] = defaultdict(list)
         for job in expired:
             markers[job.operation].append(job)
@@ -257,17 +290,25 @@ class Expiry:
             self._delete_if_present(_labels_key(job))
         deletion.forbid_new_rows(store.HANDLERS, [store.HANDLERS + name.encode() for name in self._handlers])
         for job in jobs:
-            if not self._delete_operation(groups[job.operation], markers[job.operation], streams[job.stream]):
+            operation = Row(_identity_key(job), job.operation, operations[job.operation])
+            if not self._delete_operation(
+                operation, groups[job.operation], markers[job.operation], streams[job.stream]
+            ):
                 for marker in markers[job.operation]:
                     deletion.append(marker)
 
-    def _delete_operation(self, jobs: list[Job], new_markers: list[JobRecord], stream: _Stream) -> bool:
+    def _delete_operation(self, row: Row[Any], jobs: list[Job], new_markers: list[JobRecord], stream: _Stream) -> bool:
         """Delete the operation of `jobs` if it is no longer needed, and return whether it was deleted."""
         deletion, job = self._deletion, jobs[0].record
-        row = deletion.row(_identity_key(job))
-        if row is None or row.position != job.operation:  # Another worker has just deleted it.
+        if not isinstance(row.record, OperationRecord):  # Another worker has just deleted it.
             raise SplitError
         old_markers = [each for each in jobs if each.record.is_expired]
+        if row.record.fingerprint == records.FORGOTTEN:  # The rows of its ID may belong to a later operation.
+            if row.position < stream.last:
+                deletion.prune(row.position)
+                for each in old_markers:
+                    deletion.delete(each)
+            return False
         markers = [*new_markers, *(each.record for each in old_markers)]
         if self._handlers_of(row, jobs, stream.epoch) - {marker.handler for marker in markers}:
             return False
@@ -277,14 +318,20 @@ class Expiry:
             return False
 
         operation = erased_operation(self._scope.ctx, row.record)
+        finished_at = max(marker.at for marker in markers)
+        is_forgotten = finished_at <= self._scope.forget_cutoff or row.position == self._scope.reused
         if row.position >= stream.last:  # It holds the stream's sequence.
+            if is_forgotten:
+                operation = msgspec.structs.replace(operation, fingerprint=records.FORGOTTEN)
+                deletion.put(row.key, None)
             if operation != row.record:
+                deletion.guard(row.key, row.position)
                 deletion.rewrite(row.position, operation)
             return False
         for each in (row, *old_markers):
             deletion.delete(each)
         expired = ExpiredId(
-            finished_at=max(marker.at for marker in markers),
+            finished_at=finished_at,
             stream=operation.stream,
             epoch=operation.epoch,
             op_id=operation.op_id,
@@ -292,8 +339,10 @@ class Expiry:
             sequence=operation.sequence,
             position=row.position,
             fingerprint=operation.fingerprint.removeprefix(records.ERASED_PREFIX),
+            parent=keys.parent_name(job),
         )
-        self._add_tombstone(expired)
+        if not is_forgotten:
+            deletion.add_tombstone(expired)
         return True
 
     def _handlers_of(self, operation: Row[OperationRecord], jobs: list[Job], epoch: Epoch) -> set[str]:
@@ -332,12 +381,12 @@ def _may_have_run(state: Row[Any]) -> bool:
     return state.record.phase is not records.CLEARED and ledger.may_have_happened(state.record)
 
 
-def _state_keys(call: CallRecord) -> tuple[bytes, ...]:
-    """Return the keys of the rows of which an effect or step has at most one. The first is that of its result."""
-    if call.kind == "effect":
-        return ledger.row_keys(call.key)
-    result = store.STEPS + store.shorten(call.key)
-    return result, store.PRUNED + store.digest(result)
+def _tombstone_of(call: CallRecord, state: Any, used_at: int) -> ExpiredKey:
+    key = store.digest(reading.state_keys(call)[0])
+    tombstone = ExpiredKey(used_at, key, getattr(state, "guarantee", None), getattr(state, "attempts", 0))
+    if getattr(state, records.CONTENT_FIELDS.get(type(state), ""), None) != tombstones.NONE:
+        return tombstone
+    return msgspec.structs.replace(tombstone, is_none=True, request=state.request)
 
 
 def _late_prefix(call: CallRecord) -> bytes:

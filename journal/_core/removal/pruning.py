@@ -108,6 +108,7 @@ def _decide_prune(
         rewrites |= {event.position: PrunedRecord(event.position, at) for event in events}
         if isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED:
             guarantee = getattr(state.record, "guarantee", None)
-            rewrites[state.position] = PrunedRecord(state.position, at, _store.digest(state.key), guarantee)
+            attempts = getattr(state.record, "attempts", 0)
+            rewrites[state.position] = PrunedRecord(state.position, at, _store.digest(state.key), guarantee, attempts)
         rows += [(key, None) for key in _store.index_keys(state.record)]
     return _store.Write({}, (), rows, space_class, sorted(rewrites.items()), examined)

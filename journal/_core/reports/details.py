@@ -198,7 +198,9 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     by_id = {(call.record.kind, call.record.key): call.record for call in calls}
     gather = by_id.get(("wait", job.gather or b""))
     topics = gather.sources if gather else keys.topics_of(job)
-    children = Counter(child.record.status for child in job_reading.children_of(store, key))
+    children = Counter(
+        child.record.status for child in job_reading.children_of(store, key) if child.record.parent == key
+    )
     missing_call, new_call = _diverging_calls(job, by_id)
     return JobDetail(
         job=job_reading.observed_info(store, row),

@@ -5,8 +5,19 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from journal import App, EffectConflictError, Intent, InvalidCompactionError, NotPerformed
+from journal import (
+    App,
+    EffectConflictError,
+    EffectFailedError,
+    EffectPrunedError,
+    Intent,
+    InvalidCompactionError,
+    NotPerformed,
+)
+from journal._core.effects import late
+from journal._format.records import ACCEPTED, VIA_RUN, EffectEntry
 from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY
@@ -118,3 +129,28 @@ def test_step_inside_an_effect_of_an_unfinished_job_is_not_pruned(app: App, cloc
     assert app.journal.prune_effects(settled_before=clock.now + 1) == 0
     fast_forward(app, clock, until=60)
     assert job.result(0) == "cus_1"
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_again(
+    app: App, clock: ManualClock, attempts: int
+) -> None:
+    def refuse() -> None:
+        raise NotPerformed("refused")
+
+    j, admin = app.journal, Admin(app.journal)
+    if attempts == 2:
+        with contextlib.suppress(EffectFailedError):
+            j.effect(Intent("charge", refuse))
+    j.effect(Intent("charge", lambda: "ch-2"))
+    intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, EffectEntry))
+    assert j.prune_effects(settled_before=clock.now + 1) == 1
+
+    late.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
+    j._run(late.commit_unsent(j._handle.ctx, intent.key))
+
+    assert [duplicate.proof for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
+    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    with pytest.raises(EffectPrunedError):
+        j.effect(Intent("charge", refuse))
+    assert list(j.verify()) == []

@@ -328,15 +328,13 @@ def test_job_is_kept_while_its_parent_or_a_watcher_is_unfinished(shop: Shop, rol
     assert (waiting.result(), shop.jobs()) == (1, ["waiting"])
 
 
-@pytest.mark.parametrize("wait", ["result", "wait_all"])
-def test_job_that_waits_for_an_expired_child_is_parked(shop: Shop, wait: str) -> None:
+def test_job_that_reads_the_result_of_an_expired_child_is_parked(shop: Shop) -> None:
     orders = shop.handler(shop.charge)
     submit(orders, "a", "b")
     shop.recover(0, DAY)
 
     def parent(_: int) -> Any:
-        child = orders.submit(1, id="a")
-        return child.result() if wait == "result" else shop.app.wait_all("children", [child])
+        return orders.submit(1, id="a").result()
 
     (job,) = submit(shop.handler(parent, "parent"), "p")
     shop.recover()
@@ -825,6 +823,21 @@ def test_job_that_a_known_handler_awaits_just_before_its_deletion_is_kept(
     shop.expire(DAY)
 
     assert orders.job("a").result(0) == 1
+
+
+def test_job_that_is_deleted_as_a_wait_for_it_begins_counts_as_finished(
+    open_shop: OpenShop, before: Callable[..., None]
+) -> None:
+    shop, other = open_shop(), open_shop(retention=None, forget_after=None)
+    orders = other.handler()
+    submit(shop.handler(), "a", "b")
+    shop.recover()
+    (job,) = submit(other.handler(lambda _: len(other.app.wait_all("all", [orders.job("a")])), "follow"), "follow")
+    before(recording.Recorder, "record_all", lambda: shop.expire(DAY))
+
+    other.recover()
+
+    assert job.result(0) == 1
 
 
 @pytest.mark.parametrize("use", ["result", "mail", "quote"])

@@ -475,31 +475,27 @@ def test_prune_deletes_older_rows(app: App, clock: ManualClock, on_postgres: Dat
     assert on_postgres.query("SELECT result FROM journal_once") == [("0",)]
 
 
-def test_key_that_is_reused_after_forget_after_is_refused_until_its_row_is_pruned(
-    tmp_path: Path, on_sqlite: Database
+@pytest.mark.parametrize("vendor", ["sqlite", "postgres"])
+def test_id_that_is_reused_after_forget_after_makes_its_change_again(
+    tmp_path: Path, on_sqlite: Database, on_postgres: Database, vendor: str
 ) -> None:
     clock = ManualClock()
+    database, change = {"sqlite": (on_sqlite, with_sqlite3), "postgres": (on_postgres, with_psycopg)}[vendor]
     with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
-        pay = app.effect(name="pay", idempotent=True)(lambda: with_sqlite3(on_sqlite, False, lambda: "paid"))
+
+        @app.effect(idempotent=True)
+        def pay() -> Any:
+            return change(database, False, lambda: "paid")
 
         @app.handler
-        def work(pays: bool) -> Any:
-            return pay() if pays else None
+        def work(_: int) -> Any:
+            return pay()
 
-        work.submit_all([("a", True), ("last", False)])
-        for _ in range(4):
+        for payments in (1, 2):
+            job = work.submit(1, id="a")
             app.recover()
+            assert (job.result(0), database.payments()) == ("paid", payments)
             clock.advance(600)
-        job = work.submit(True, id="a")
-        app.recover()
-        assert (job.info().status, on_sqlite.payments()) == ("parked", 1)
-        assert "sql.prune" in str(job.info().error)
-
-        with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as connection:
-            assert sql.prune(connection, datetime.fromtimestamp(clock() / 1e9 - 300, UTC)) == 1
-        job.retry()
-        app.recover()
-        assert (job.result(0), on_sqlite.payments()) == ("paid", 2)
 
 
 @pytest.mark.parametrize("loss,seconds", [("answer", 6_000), ("history", 100)])

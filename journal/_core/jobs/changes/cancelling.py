@@ -93,14 +93,11 @@ def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader, _: object) -> 
     """Return the write that cancels a job if one of its ancestors is marked. It precedes the claim of a child."""
     prefix = WAITERS + Topic.DESCENDANTS
     marked = {key_of(row.record): row.record for row in store.scan_valid(reader, prefix, store.prefix_end(prefix))}
-    ancestor = job.parent
-    while marked and ancestor >= min(marked):  # Keys are in the order of submission.
-        if ancestor in marked and (row := reading.read_again(reader, job)):
-            return _cancel_below(marked[ancestor], reader, row, at)
-        (row,) = reader.get([JOBS + ancestor])
-        if row is None:
-            break
-        ancestor = row.record.parent
+    ancestor: JobRecord | None = job
+    while marked and ancestor and ancestor.parent >= min(marked):  # Keys are in the order of submission.
+        ancestor = reading.read_ancestor(reader, ancestor)
+        if ancestor and ancestor.cancels_children and (row := reading.read_again(reader, job)):
+            return _cancel_below(ancestor, reader, row, at)
     return Write()
 
 
@@ -109,12 +106,12 @@ def _is_target(reader: Reader, root: JobRecord, job: JobRecord) -> bool:
     if not can_cancel(job, force=root.forces_children):
         return False
     while not root.forces_children and job.operation > root.operation:
-        (parent,) = reader.get([JOBS + job.parent])
+        parent = reading.read_ancestor(reader, job)
         if parent is None:
             break
-        if parent.record.cancellation and job.operation > parent.record.cancellation.after:
+        if parent.cancellation and job.operation > parent.cancellation.after:
             return False
-        job = parent.record
+        job = parent
     return True
 
 

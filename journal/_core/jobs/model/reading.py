@@ -141,13 +141,13 @@ def read_again(reader: Reader, job: JobRecord) -> Row[JobRecord] | None:
     return find_jobs(reader, [JobName(job.handler, job.op_id, job.epoch, job.stream)])[0]
 
 
-def require_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord]]:
+def require_jobs(reader: Reader, names: Sequence[JobName], *, allow_expired: bool = False) -> list[Row[JobRecord]]:
     """Act like `find_jobs`, but raise `JobNotFoundError` if a job does not exist."""
     rows = []
     for name, row in zip(names, _find_jobs(reader, names), strict=True):
         if row is None:
             raise JobNotFoundError(name.handler, name.op_id)
-        if row.record.is_expired:
+        if row.record.is_expired and not allow_expired:
             raise mark_misuse(JobNotFoundError(name.handler, name.op_id, "expired"))
         rows.append(row)
     return rows
@@ -318,7 +318,10 @@ def list_jobs(
 
 
 def children_of(reader: Reader, parent: bytes) -> Iterator[Row[JobRecord]]:
-    """Yield the jobs that the job with the `job_key` `parent` has submitted, in the order of their submission."""
+    """Yield the jobs that the job with the `job_key` `parent` has submitted, in the order of their submission.
+
+    They include the descendants for which it is the nearest ancestor that retention has kept.
+    """
     handlers = read_handlers(reader)
     submissions = store.checked(store.scan_all(reader, keys.CHILDREN + parent))
     while page := [row.record for row in islice(submissions, PAGE_RECORDS)]:
@@ -329,6 +332,17 @@ def children_of(reader: Reader, parent: bytes) -> Iterator[Row[JobRecord]]:
             if saved.stream == submission.stream
         ]
         yield from filter(None, find_jobs(reader, names))
+
+
+def read_ancestor(reader: Reader, job: JobRecord) -> JobRecord | None:
+    """Read a job's parent or, if retention has deleted that, the nearest ancestor that it has kept."""
+    parent, submission = reader.get([JOBS + job.parent, keys.submission_key(job.stream, job.epoch, job.op_id)])
+    if submission is not None and submission.record.ancestor:
+        (parent,) = reader.get([JOBS + submission.record.ancestor])
+    if parent is None or parent.record.is_expired:
+        return None
+    ancestor: JobRecord = parent.record
+    return ancestor
 
 
 def with_backlog(reader: Reader, streams: dict[str, str]) -> set[str]:
@@ -406,6 +420,14 @@ def read_effects(reader: Reader, encoded_keys: Sequence[bytes]) -> list[Row[reco
     wanted = [row_keys(key) for key in encoded_keys]
     rows = get_all(reader, [key for closed, _, opened in wanted for key in (closed, opened)])
     return [rows[closed] or rows[opened] for closed, _, opened in wanted]
+
+
+def state_keys(call: CallRecord) -> tuple[bytes, ...]:
+    """Return the keys of the rows of which an effect or step has at most one. The first is that of its result."""
+    if call.kind == "effect":
+        return row_keys(call.key)
+    result = store.STEPS + store.shorten(call.key)
+    return result, store.PRUNED + store.digest(result)
 
 
 def read_callers(reader: Reader, kind: str, encoded_key: bytes) -> Iterator[Row[CallRecord]]:

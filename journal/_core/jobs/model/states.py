@@ -150,6 +150,8 @@ def expiry_marker(job: JobRecord, finished_at: int) -> JobRecord:
         status=job.status,
         place="done",
         result=ERASED,
+        parent=job.parent,
+        parent_id=job.parent_id,
         is_expired=True,
     )
 

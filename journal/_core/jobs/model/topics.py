@@ -64,7 +64,14 @@ def event_names(topics: Iterable[bytes]) -> list[str]:
 
 def job_topic(job: JobRecord) -> bytes:
     """Return the topic of a job's end."""
+    if job.is_expired:
+        return deleted_prefix(job.handler, job.op_id) + store.pack_u64(job.at)
     return Topic.JOB + keys.key_of(job)
+
+
+def deleted_prefix(handler: str, op_id: str) -> bytes:
+    """Return the topic of a job that retention has deleted, without the 8 bytes that say when it finished."""
+    return Topic.DELETED_JOB + keys.job_name(handler, op_id)
 
 
 def finished_jobs(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, Row[JobRecord]]:
@@ -82,8 +89,14 @@ def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Conta
 
 
 def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[bytes, Row[Any]]:
-    """Read the sources of a wait that are ready. Return the finished job or the next value of each, by topic."""
+    """Read the sources of a wait that are ready. Return the finished job or the next value of each, by topic.
+
+    The row for a deleted job has only its time.
+    """
     ready: dict[bytes, Row[Any]] = {**finished_jobs(reader, topics)}
+    for topic in topics:
+        if topic.startswith(Topic.DELETED_JOB):
+            ready[topic] = Row(b"", 0, MessageRecord(b"", "", int.from_bytes(topic[-8:]), None))
     for name in event_names(topics):
         inbox.read(reader, name)
         if value := inbox.next_value(name):
@@ -92,9 +105,9 @@ def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[by
 
 
 def read_sources(reader: Reader, job: JobRecord) -> tuple[bytes, ...]:
-    """Read the sources of the `wait_all` that is a job's only wait."""
+    """Read the sources of the `wait_all` that is a job's only wait, apart from deleted jobs."""
     (call,) = reader.get([keys.CALLS + keys.key_of(job) + keys.callee_key("wait", job.gather or b"")])
-    return call.record.sources if call else ()
+    return tuple(topic for topic in call.record.sources if not topic.startswith(Topic.DELETED_JOB)) if call else ()
 
 
 def watch(topics: Iterable[bytes]) -> Write:

@@ -86,6 +86,10 @@ class RecordedAction:
             yield from self._execution.recorder.record_all([Update(self._call, {"answer": (1,)})], extra=act)
         except _Refused:
             return False
+        except JobNotFoundError as error:
+            if error.reason != "expired":
+                raise
+            return False  # as for any finished job
         return True
 
     def before_enqueue(self) -> Steps[None]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -74,7 +75,7 @@ class EffectInJob(AppCall):
         yield from execution.reach(self._open_call, record)
         yield from check_call(execution, self._open_call, self.spec, record, self._identity)
         yield from execution.take_turn(self._open_call, record)
-        return (yield from execution.recorder.pinning_pruned(record, self._result(earlier_uses)))
+        return (yield from execution.recorder.pinning_pruned(record, partial(self._result, earlier_uses)))
 
     def _result(self, earlier_uses: int) -> Steps[Any]:
         execution, call, is_first = self._execution, self.call, earlier_uses == 0

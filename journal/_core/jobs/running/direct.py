@@ -21,6 +21,7 @@ from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Call
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Failure, is_permanent
+from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
@@ -102,7 +103,8 @@ class DirectCall(AppCall):
         if root:
             self._restore = yield from self.find_restore(root)
         try:
-            state = yield from _when_permitted(self._recorder.app, self.spec, self.permit, self._attempt)
+            attempt = partial(_when_permitted, self._recorder.app, self.spec, self.permit, self._attempt)
+            state = yield from despite_retention(self.call.ctx, self._record, attempt)
         except Exception:
             if self.failure is not None:
                 yield from _store_failure(self._recorder, self._record, self.permit, self.failure)
@@ -161,6 +163,9 @@ class DirectStep:
 
     def run(self) -> Steps[Any]:
         """Return the step's result."""
+        return despite_retention(self._call.ctx, self._record, self._result)
+
+    def _result(self) -> Steps[Any]:
         result = yield from self._call.read()
         if result is None:
             self._permit.counts()

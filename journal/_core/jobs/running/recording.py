@@ -15,6 +15,7 @@ from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.jobs.running.branches import CallId, OpenCall, call_id, first_position
 from journal._core.jobs.running.history import History
+from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import Context, Log, Pause, Steps
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
@@ -178,13 +179,15 @@ class JobRecorder(Recorder):
                 fields = earlier.fields | fields
             self.notes[call_id(call)] = Update(call, fields)
 
-    def pinning_pruned(self, call: CallRecord, steps: Steps[T]) -> Steps[T]:
+    def pinning_pruned(self, call: CallRecord, attempt: Callable[[], Steps[T]]) -> Steps[T]:
         """Run a call. If its result was pruned, make replays see that too, even after its tombstone is gone."""
         known = self._history.record_of(call)
         if known and known.seen_outcome == "pruned":
             raise errors.EffectPrunedError(decode_key(call.key), known.outcome)
         try:
-            return (yield from steps)
+            return (
+                yield from despite_retention(self.ctx, call, attempt, is_new=not known, before_write=self._before_write)
+            )
         except errors.EffectPrunedError as error:
             self.pin(call, "pruned", None, error.position)
             raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from journal import errors
@@ -60,7 +61,7 @@ class StepInJob:
         yield from execution.reach(self._open_call, self._record)
         yield from check_call(execution, self._open_call, self._spec, self._record, self._identity)
         yield from execution.take_turn(self._open_call, self._record)
-        return (yield from execution.recorder.pinning_pruned(self._record, self._result(is_first)))
+        return (yield from execution.recorder.pinning_pruned(self._record, partial(self._result, is_first)))
 
     def _result(self, is_first: bool) -> Steps[Any]:
         execution = self._execution

@@ -76,6 +76,8 @@ class Submitter(msgspec.Struct, frozen=True):
             return result
 
         encoded = append.Encoded(drafts, commit)
+        if parent is not None:
+            encoded = append.Encoded(drafts, commit, parent.job)
         results = yield from append.append(self.ctx, self.hooks, self.handler.stream, encoded, "", None, self.schema)
         return {result.op_id: result.epoch for result in results}
 

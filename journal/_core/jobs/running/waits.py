@@ -27,7 +27,7 @@ from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord,
 from journal._store import Reader, Receipt, Row, Write
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
-from journal.errors import WaitTimeoutError
+from journal.errors import JobNotFoundError, WaitTimeoutError
 
 FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
 """Reads jobs, and raises `JobNotFoundError` if one does not exist."""
@@ -234,22 +234,19 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
 ) -> Steps[list[int]]:
     """Wait for all sources or for any, and return the indexes of those that count. See `App.wait_all`."""
     call = yield from _begin(execution, open_call, name, "all" if needs_all else "any", timeout, "timeout")
-    jobs = yield from find([source for source in sources if isinstance(source, JobName)])
-    remaining = iter(jobs)
-    wanted = tuple(
-        topics.job_topic(next(remaining).record)
-        if isinstance(source, JobName)
-        else topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
-        for source in sources
-    )
+    wanted, jobs = yield from _find_sources(call, sources, find)
     if call.answer is None:
         old, new = set(call.sources), set(wanted)
         if old != new and call_id(call) in execution.replay.patched_waits:
             raise diverge(execution, "wait for other messages or jobs", Missing(call, is_certain=True), call)
         if old - new or (new - old and not needs_all):
             execution.new_waits.add(call_id(call))
-        if call.sources != wanted:
-            yield from _record_sources(execution, call, wanted, jobs)
+        while call.sources != wanted:
+            try:
+                yield from _record_sources(execution, call, wanted, jobs)
+                break
+            except JobNotFoundError:  # Retention has just deleted one.
+                wanted, jobs = yield from _find_sources(call, sources, find)
         chosen = yield from _gather(execution, open_call, call, wanted, needs_all)
     else:
         yield from execution.take_turn(open_call, call)
@@ -260,6 +257,26 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
             )
             raise execution.park("code-changed", error)
     return [index for index, topic in enumerate(wanted) if topic in chosen]
+
+
+def _find_sources(
+    call: CallRecord, sources: Sequence[str | JobName], find: FindJobs
+) -> Steps[tuple[tuple[bytes, ...], list[Row[JobRecord]]]]:
+    """Return the topic of each source, and the jobs that still exist.
+
+    A job that the wait has recorded as deleted is not read again, because its ID may have been forgotten or reused.
+    """
+    recorded = {topic[:-8]: topic for topic in call.sources}
+    found: dict[str | JobName, bytes] = {}
+    for source in sources:
+        if not isinstance(source, JobName):
+            found[source] = topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
+        elif topic := recorded.get(topics.deleted_prefix(source.handler, source.op_id)):
+            found[source] = topic
+    names = [source for source in sources if isinstance(source, JobName) and source not in found]
+    jobs = yield from find(names)
+    found.update(zip(names, (topics.job_topic(row.record) for row in jobs), strict=True))
+    return tuple(found[source] for source in sources), [row for row in jobs if not row.record.is_expired]
 
 
 def _gather(
@@ -282,7 +299,7 @@ def _gather(
         else:
             yield from _block(execution, open_call, call, reason, topics=tuple(missing))
 
-    chosen = sorted(ready, key=lambda topic: ready[topic].position)
+    chosen = sorted(ready, key=lambda topic: (ready[topic].position, ready[topic].record.at))
     if not needs_all:
         del chosen[1:]
     if chosen and not (needs_all and missing):

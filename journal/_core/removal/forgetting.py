@@ -1,0 +1,114 @@
+"""Forgetting one ID or key at the moment it is used again, so that it does not matter when a pass last ran."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import partial
+from typing import Any
+
+from journal import _store as store
+from journal._core.jobs.model import reading
+from journal._core.log import tombstones
+from journal._core.removal import needed
+from journal._core.removal.deletion import Deletion, SplitError
+from journal._core.removal.expiry import Expiry, Scope
+from journal._core.removal.retention import BATCH_ROWS_MAX
+from journal._core.requests import Context, Read, Steps
+from journal._format.job_index import JOBS, job_name, parent_name
+from journal._format.records import CallRecord, JobRecord, TombstoneRecord
+from journal._store import Conflict, Decision, Reader, Row, Write
+
+_Plan = Callable[[Scope, Reader], Decision | Write | None]
+
+
+class Forgetting:
+    """The `Forgetter` of an app. `forget_after` is in nanoseconds, and `Scope` documents the other arguments."""
+
+    def __init__(
+        self, ctx: Context, forget_after: int, handlers: Container[str], callees: Container[str], *, has_reducer: bool
+    ) -> None:
+        self._ctx = ctx
+        self._forget_after = forget_after
+        self._new_scope = partial(Scope, ctx, handlers, callees, has_reducer)
+
+    def forget_id(self, row: Row[Any], parent: JobRecord | None) -> Steps[bool]:
+        """Also forget a finished child early, if `parent` is a new job with the ID of the one that submitted it."""
+        operation, name = tombstones.operation_of(row), b""
+        # Within one tree, jobs that submit each other would never end.
+        if parent is not None and operation.position < (parent.root or parent.operation):
+            name = job_name(parent.handler, parent.op_id)
+        elif operation.record.at > self._ctx.now() - self._forget_after:
+            return False
+        return (yield from self._commit(partial(_plan_for_id, row, name)))
+
+    def forget_key(self, call: CallRecord) -> Steps[None]:
+        """Delete the key with the jobs and the direct call that have used it, if all of them are old enough."""
+        while (yield from self._commit(partial(_plan_for_key, call))):
+            pass
+
+    def _commit(self, plan: _Plan) -> Steps[bool]:
+        """Commit a plan. Return whether it or another process has changed something."""
+        cutoff = self._ctx.now() - self._forget_after
+        try:
+            request = yield Read(partial(plan, self._new_scope(cutoff, cutoff)))
+        except SplitError:
+            return True
+        if request is None:
+            return False
+        result = yield request
+        return isinstance(result, Conflict) or bool(result.write.rewrites)
+
+
+def _plan_for_id(row: Row[Any], parent: bytes, scope: Scope, reader: Reader) -> Decision | Write | None:
+    now = scope.ctx.now()
+    if isinstance(row.record, TombstoneRecord):
+        tombstone = tombstones.find(row)
+        if tombstone.finished_at <= scope.forget_cutoff or (parent and tombstone.parent == parent):
+            return tombstones.remove_key(row, now)
+        return None
+    jobs = list(store.checked(store.scan_all(reader, JOBS + store.pack_u64(row.position))))
+    if not jobs:
+        (current,) = reader.get([row.key])
+        if current is None or current.position != row.position:
+            raise SplitError
+        return None
+    if parent and parent_name(jobs[0].record) == parent:
+        scope.cutoff, scope.reused = now, row.position
+    if not all(_has_expired(job, scope) for job in jobs):
+        return None
+    deletion = Deletion(reader, now, is_smallest=True)
+    if remaining := [job for job in jobs if not job.record.is_expired]:
+        Expiry(scope, deletion).expire_jobs(remaining)
+    else:
+        Expiry(scope, deletion).expire_operations(jobs)
+    return deletion.finish()
+
+
+def _plan_for_key(call: CallRecord, scope: Scope, reader: Reader) -> Decision | Write | None:
+    now = scope.ctx.now()
+    state = next(filter(None, reader.get(reading.state_keys(call))), None)
+    if state is None:
+        return None
+    if isinstance(state.record, TombstoneRecord):
+        if tombstones.find(state).finished_at > scope.forget_cutoff:
+            return None
+        return tombstones.remove_key(state, now)
+    if state.record.at > scope.cutoff:
+        return None
+    calls, jobs = [], []
+    for caller in reading.read_callers(reader, call.kind, call.key):
+        (job,) = reader.get([JOBS + caller.record.job])
+        if caller.record.at > scope.cutoff or (job and not _has_expired(job, scope)):
+            return None
+        calls.append(caller)
+        jobs += filter(None, [job])
+    deletion = Deletion(reader, now, is_smallest=True)
+    if jobs:
+        Expiry(scope, deletion).expire_jobs(jobs[:BATCH_ROWS_MAX])
+    else:
+        Expiry(scope, deletion).expire_direct_calls(calls)
+    return deletion.finish()
+
+
+def _has_expired(job: Row[Any], scope: Scope) -> bool:
+    return not needed.is_active(job.record) and job.record.at <= scope.cutoff
