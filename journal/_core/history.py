@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from journal._codec.keys import decode_key, encode_prefix, has_prefix
+from journal._core import tombstones
 from journal._core.effects import reading as effect_reading
 from journal._core.effects.ledger import read_effect
-from journal._core.log import tombstones
 from journal._format.records import PrunedRecord
 from journal._store import EFFECTS, OPEN, STEPS, Reader, Row, checked, identity_key, scan_all, shorten, superseded
 

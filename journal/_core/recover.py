@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from journal import _store, errors
 from journal._codec.keys import decode_key
-from journal._core import requests
+from journal._core import requests, tombstones
 from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
-from journal._core.log import outbox, reading, tombstones
+from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
 from journal._core.log.streams import check_cursor
 from journal._core.validation import check_choice, check_function, check_int, check_stream, is_coroutine_function

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal import _store
+from journal._core import tombstones
 from journal._core.effects.ledger import advance, phase_of, read_state, row_keys
 from journal._core.effects.reading import read_events
-from journal._core.log import tombstones
 from journal._core.requests import Context, Steps
 from journal._format.records import ACCEPTED, AT_MOST_ONCE, LATE, PRECEDING, VIA_RUN, EffectEntry
 from journal.errors import EffectPrunedError

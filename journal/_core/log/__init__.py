@@ -26,7 +26,7 @@ Consider `append("orders", order, op_id="7")`:
 4. `reading` returns the operation while its epoch is current. `load` applies it to the snapshot, if that is older.
 5. A reader saves its position in `CURSORS`. Once all readers have passed the operation, `compact` may record a new floor
    in `EPOCHS` and drop the payload, by way of `DELETIONS`. The row in `IDENTITIES` stays, so step 2 still applies.
-6. An app's retention may delete the operation. The row in `IDENTITIES` then points to one of the `tombstones`.
+6. An app's retention may delete the operation. The row in `IDENTITIES` then points to a tombstone.
 
 `enqueue` puts an operation into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
 same commit, or moves the entry to `REFUSED`. `restores` identifies the entries that may already have had a job before a

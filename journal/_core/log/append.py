@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
-from journal._core.log import replicas, snapshots, tombstones
+from journal._core import tombstones
+from journal._core.log import replicas, snapshots
 from journal._core.log.hooks import Hooks, State, as_hook
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of

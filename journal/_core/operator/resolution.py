@@ -11,12 +11,12 @@ import msgspec
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import ValueRejectedError
+from journal._core import tombstones
 from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
 from journal._core.effects.protocol import has_succeeded, running_owner
 from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes.resuming import waking_jobs
 from journal._core.jobs.model import reading
-from journal._core.log import tombstones
 from journal._core.removal import needed
 from journal._core.requests import Acquire, Context, Log, Read, Steps
 from journal._core.validation import check_bool, check_int, check_reason

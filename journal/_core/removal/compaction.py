@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._core import tombstones
 from journal._core.history import operation_in_key
-from journal._core.log import tombstones
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
 from journal._core.log.schemas import Schema, decode_envelope

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store as store
-from journal._core.log import tombstones
+from journal._core import tombstones
 from journal._format.records import CONTENT_FIELDS, LogRecord, PrunedRecord
 from journal._store import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys
 

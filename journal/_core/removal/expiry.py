@@ -16,9 +16,9 @@ import msgspec
 
 from journal import _store as store
 from journal._codec.keys import decode_key
+from journal._core import tombstones
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, states
-from journal._core.log import tombstones
 from journal._core.log.cursors import read_cursors
 from journal._core.log.streams import Epoch, epoch_of
 from journal._core.removal import needed

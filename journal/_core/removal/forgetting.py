@@ -7,8 +7,8 @@ from functools import partial
 from typing import Any
 
 from journal import _store as store
+from journal._core import tombstones
 from journal._core.jobs.model import reading
-from journal._core.log import tombstones
 from journal._core.removal import needed
 from journal._core.removal.deletion import Deletion, SplitError
 from journal._core.removal.expiry import Expiry, Scope

@@ -11,13 +11,13 @@ from typing import Any, Final
 
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
+from journal._core import tombstones
 from journal._core.effects.ledger import is_open, read_state, record_of
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
 from journal._core.jobs.model import reading as job_reading
 from journal._core.jobs.model.reading import info_of
-from journal._core.log import tombstones
 from journal._core.log.streams import read_stream
 from journal._core.removal import needed
 from journal._core.reports.log_entries import log_entry

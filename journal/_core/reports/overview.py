@@ -9,11 +9,12 @@ from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
+from journal._core import tombstones
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits.pauses import read_pauses, read_saved_effects
 from journal._core.jobs.model import reading as job_reading
 from journal._core.jobs.model.reading import info_of, read_handlers
-from journal._core.log import outbox, tombstones
+from journal._core.log import outbox
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
 from journal._core.reports.details import effect_detail, needing_attention

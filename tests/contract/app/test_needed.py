@@ -141,8 +141,8 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
     j, admin = app.journal, Admin(app.journal)
     if attempts == 2:
         with contextlib.suppress(EffectFailedError):
-            j.effect(Intent("charge", refuse))
-    j.effect(Intent("charge", lambda: "ch-2"))
+            j.effect("charge", run=refuse)
+    j.effect("charge", run=lambda: "ch-2")
     intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, EffectEntry))
     assert j.prune_effects(settled_before=clock.now + 1) == 1
 
@@ -152,5 +152,5 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
     assert [duplicate.proof for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
     assert j.prune_effects(settled_before=clock.now + 1) == 0
     with pytest.raises(EffectPrunedError):
-        j.effect(Intent("charge", refuse))
+        j.effect("charge", run=refuse)
     assert list(j.verify()) == []

@@ -17,8 +17,8 @@ import msgspec
 from journal import _store as store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
+from journal._core import tombstones
 from journal._core.effects.ledger import row_keys
-from journal._core.log import tombstones
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of
 from journal._core.requests import Context, Read

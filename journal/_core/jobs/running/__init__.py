@@ -17,6 +17,7 @@ There is one module for each kind of call:
     submissions  a submission, in a job or outside
     actions      a handler's `deliver`, `cancel` or `retry`
     direct       an effect or step outside a job
+    reuse        a key that retention has deleted, or should have forgotten
 
 To add a reason for waiting:
 

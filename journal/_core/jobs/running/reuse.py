@@ -7,8 +7,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from journal._codec.keys import encode_key
+from journal._core import tombstones
 from journal._core.jobs.model.reading import state_keys
-from journal._core.log import tombstones
 from journal._core.requests import Context, Read, Steps
 from journal._format.job_index import CALLERS, callee_key
 from journal._format.records import CallRecord, ExpiredKey, StepRecord

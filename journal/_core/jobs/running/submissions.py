@@ -11,6 +11,7 @@ import msgspec
 
 from journal import _store as store
 from journal._codec.keys import decode_key, encode_key
+from journal._core import tombstones
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.jobs.model.states import combine
@@ -19,7 +20,7 @@ from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import check_cancelled, check_path, reject_changed_value
 from journal._core.jobs.running.recording import Update
-from journal._core.log import append, tombstones
+from journal._core.log import append
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch
