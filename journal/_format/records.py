@@ -414,7 +414,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         key: The encoded key of the effect or step, or the encoded name of any other call. For a `watch`, a `job_key`.
         is_keyed: Whether the function was declared with `once_per=`.
         arguments: As a JSON object, an effect's arguments, or those of a step in a job that are compared and small.
-        generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_since` apply.
+        generation: The `JobRecord.generation` to which the counters, `has_given_up` and `throttled_for` apply.
         runs: The attempts. For a wait, how many executions in a row have started a new wait in place of the last one.
         due_at: The deadline of a wait, or when workers check an effect that no job will call again.
         seen_outcome: `failed`, `uncertain` or `pruned` if the handler continued past that outcome. Replays then get the
@@ -433,7 +433,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         outcome: For a pinned or cancelled call, the highest position of an outcome that the handler had seen. For a
             direct call, the position of an operator's result that did not fit the function's type.
         has_given_up: Whether a step has failed permanently, or has used up its attempts.
-        throttled_since: The time from which every attempt has raised `RetryAfter`, or 0.
+        throttled_for: The sum of the delays of `RetryAfter` since the last other exception, in nanoseconds.
         traceback: The traceback of the failed attempt that this record reports.
         sources: The topics that `wait_any`, `wait_all` or `Job.result` waits for.
         answer: The final answer, or `None`. For `wait_for`, the position of the value; for `wait_any` and `wait_all`,
@@ -473,7 +473,7 @@ class CallRecord(Stored, frozen=True, tag=8):
     is_skipped: bool = False
     outcome: int = 0
     has_given_up: bool = False
-    throttled_since: int = 0
+    throttled_for: int = 0
     traceback: str | None = None
     sources: tuple[bytes, ...] = ()
     answer: tuple[int, ...] | None = None

@@ -30,7 +30,7 @@ _JOB_FIELDS: Final = """
 """
 _CALL_FIELDS: Final = """
     job kind key name is_keyed arguments at previous generation runs failed_lookups due_at seen_outcome error
-    has_excluded resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_since
+    has_excluded resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_for
     traceback sources answer checked_restore value_hash outer
 """
 _FIELDS: Final[dict[int, tuple[type[records.Stored], list[str]]]] = {

@@ -261,7 +261,7 @@ class EffectRecord(msgspec.Struct, _Response, frozen=True):
             - `uncertain`: the effect may or may not have happened.
             - `failed`: the last attempt failed.
         attempts: How often the effect was started.
-        first_at: When the first attempt started.
+        first_at: When the first attempt started. Refused attempts do not count if an idempotency window passed after them.
         last_at: When this record last changed.
         proof: The effect's result as plain JSON, if it happened.
         via: Where the outcome came from: `run` (the effect itself), `reconcile` (a lookup) or `resolve` (an operator).

@@ -62,18 +62,24 @@ def check_transition(
         raise InvalidTransitionError(f"{before!r} to {after!r} for {guarantee!r} via {via!r}")
 
 
-def restart(last: records.EffectEntry, position: int, first: records.EffectEntry) -> records.EffectEntry:
+def restart(
+    last: records.EffectEntry, position: int, first: records.EffectEntry, window: int = 0
+) -> records.EffectEntry:
     """Return the intent for another attempt. `last` is the key's latest event, which is stored at `position`.
 
     `first` is the new intent, built as if the key had no history. The result adds that history, such as the attempts.
+    An idempotency `window` starts again if the earlier attempts were refused, so long ago that the provider has
+    forgotten them.
     """
     check_transition(last.phase, first.phase, first.guarantee, None)
     if last.phase is records.CLEARED:
         return msgspec.structs.replace(first, previous=position)
+    was_refused = last.via is records.VIA_RUN and not may_have_happened(last)
+    is_forgotten = was_refused and 0 < window <= first.at - last.at
     return msgspec.structs.replace(
         first,
         previous=position,
-        first_at=last.first_at if last.attempts else first.at,
+        first_at=last.first_at if last.attempts and not is_forgotten else first.at,
         attempts=last.attempts + 1,
         request=first.request or last.request,
         operation=first.operation or last.operation,

@@ -350,7 +350,9 @@ class EffectCall(msgspec.Struct):
             nanoseconds(grace) if grace else 0,
             now + nanoseconds(timeout) if timeout else 0,
         )
-        return first if state is None else ledger.restart(state.record, state.position, first)
+        if state is None:
+            return first
+        return ledger.restart(state.record, state.position, first, nanoseconds(intent.idempotency_window or 0))
 
     def _decide(self, state: Row | None, pause: Pause | None = None) -> Steps[Any]:
         """Act on `recovery.decide` until the effect settles or starts. Return its state, or `None` if it started."""

@@ -5,10 +5,11 @@ from typing import Any
 
 import pytest
 
-from journal import App
+from journal import App, NotPerformed, RetryAfter
 from tests.contract.jobs.test_limits import LIMITED, seconds
 from tests.support.apps import DAY
-from tests.support.service import Site, status
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until
 
 
@@ -148,3 +149,64 @@ def test_jobs_leave_the_line_after_by_has_changed(site: Site, old_by: Any, start
     site.run()
 
     assert site.done == [("a", 0), ("b", start), ("c", start), ("d", start)]
+
+
+def test_job_keeps_its_place_for_a_call_while_it_waits_for_its_handler(site: Site, app: App) -> None:
+    send, other = service(site, app, "other", rate=(1, 10))
+
+    @app.handler(limit=app.limit("customers", rate=(2, 15)).by(lambda order: "ann"))
+    def work(order: str) -> None:
+        send(order)
+
+    send("first")
+    submit(work, "first", "old")
+    site.recover()
+    site.clock.advance(1)
+    submit(other, "new 1", "new 2", "new 3")
+    site.run()
+
+    assert site.done == [("first", 0), ("new 1", 10), ("old", 20), ("new 2", 30), ("new 3", 40)]
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_time_without_workers_does_not_count_as_retry_after(site: Site, app: App, kind: str) -> None:
+    provider = Stub(RetryAfter(30), RetryAfter(30), "sent")
+
+    @getattr(app, kind)
+    def send() -> Any:
+        return provider()
+
+    @app.handler
+    def work(order: str) -> Any:
+        return send()
+
+    (job,) = submit(work, "a")
+    site.recover()
+    site.clock.advance(2 * DAY)
+    site.run()
+
+    assert job.result(0) == "sent"
+
+
+@pytest.mark.parametrize("first,end", [(NotPerformed(), COMPLETED), (TimeoutError(), ("parked", "uncertain"))])
+def test_pause_uses_up_the_idempotent_period_only_of_an_interrupted_effect(
+    site: Site, app: App, first: Exception, end: Any
+) -> None:
+    provider = Stub(first, TimeoutError(), "sent")
+
+    @app.effect(idempotent=DAY)
+    def charge() -> Any:
+        return provider()
+
+    @app.handler
+    def work(order: str) -> Any:
+        return charge()
+
+    (job,) = submit(work, "a")
+    site.recover()
+    site.admin.pause("effect", "charge", **BY)
+    site.recover(after=2 * DAY)
+    site.admin.resume("effect", "charge", **BY)
+    site.run()
+
+    assert status(job) == end

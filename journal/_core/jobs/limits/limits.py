@@ -317,12 +317,12 @@ class LimitStates:
         return {name for name in handlers & self._served if not pauses[keys.pause_key("handler", name)]}
 
     def drop_useless_reservations(self, count: LimitState) -> None:
-        """Take back the room of the jobs that were cancelled or paused, or lost their worker, after they were woken."""
+        """Take back the room of the jobs that have ended, been parked or paused, or lost their worker since waking."""
         rows = get_all(self._reader, [keys.JOBS + job for job in count.reservations])
         jobs = [row.record for row in rows.values() if row]
         runnable = self._runnable({job.handler for job in jobs})
         for job in jobs:
-            if job.status in FINISHED or not (job.owner or job.handler in runnable):
+            if job.status in (*FINISHED, "parked") or not (job.owner or job.handler in runnable):
                 del count.reservations[keys.key_of(job)]
 
     def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:

@@ -456,7 +456,7 @@ class Queue:
             key = keys.key_of(job)
             own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
             was_in_line = bool(job.awaited_limits) and job.awaited_limits == own_counts
-            since = job.limited_since if was_in_line else job.debounced_at or now
+            since = job.limited_since or job.debounced_at or now  # One time serves the handler's line and a call's.
             blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
             if blocker is None and not choice.needs_slot:
                 continue
@@ -465,12 +465,13 @@ class Queue:
                 for count in counts.load(choice.counts):
                     count.take(key, self._app.ctx.store.owner, permit)
                 held = tuple(count.key for count in counts.load(choice.counts) if count.bounds.concurrency)
-                served = {"awaited_limits": (), "limited_since": 0} if was_in_line else {}
+                served = {"awaited_limits": ()} if was_in_line else {}
                 writes.append(self._write(choice, now, counts=held, permit=permit, **served))
             elif limits.is_shared(blocker.key):
                 blocked[job.handler] = blocker.retry_at() or TIME_MAX
             else:
                 full.add(blocker.key)
+                counts.cancel_reservations(sorted(set(job.awaited_limits) - set(own_counts)), key)
                 counts.add_waiter(blocker, own_counts, key)
                 line = {"topics": (Topic.LIMIT + blocker.key,), "awaited_limits": own_counts, "limited_since": since}
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)

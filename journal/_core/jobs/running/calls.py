@@ -210,7 +210,7 @@ class EffectInJob(AppCall):
         cause = error.error if isinstance(error, CallbackError) else error
         if isinstance(cause, errors.RetryAfter):
             yield from self.permit.hold(cause)
-            yield from self._report_failure(**self._budget.after_retry_after(runs=-1 if self._has_run else 0))
+            yield from self._report_failure(**self._budget.after_retry_after(cause, runs=-1 if self._has_run else 0))
             if self._budget.allows_run():
                 return None
         else:
@@ -283,7 +283,7 @@ class EffectInJob(AppCall):
         cause = error.__cause__
         if isinstance(cause, errors.RetryAfter):
             yield from self.permit.hold(cause)
-            yield from self._report_failure(**self._budget.after_retry_after(is_lookup=True))
+            yield from self._report_failure(**self._budget.after_retry_after(cause, is_lookup=True))
             if self._budget.allows_lookup():
                 return
         else:

@@ -27,7 +27,7 @@ from journal._support.redaction import error_text
 from recovery.retry import Retry
 
 _THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
-"""A call that has met only `RetryAfter` for this long is exhausted, because that uses no attempts."""
+"""`RetryAfter` uses no attempts, so a call is exhausted once its delays add up to this. Other waits do not count."""
 _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
     errors.EffectFailedError: "error",
     errors.EffectPrunedError: "error",
@@ -228,21 +228,20 @@ class Budget:
             "generation": self._execution.job.generation,
             "runs": last.runs + runs,
             "failed_lookups": last.failed_lookups + failed_lookups,
-            "throttled_since": last.throttled_since,
+            "throttled_for": last.throttled_for,
             "has_given_up": last.has_given_up,
         }
 
     def after_failure(self, *, runs: int = 0, failed_lookups: int = 0) -> dict[str, Any]:
         """Add to the counters after an exception other than `RetryAfter`."""
-        return self.counted(runs=runs, failed_lookups=failed_lookups) | {"throttled_since": 0}
+        return self.counted(runs=runs, failed_lookups=failed_lookups) | {"throttled_for": 0}
 
-    def after_retry_after(self, *, runs: int = 0, is_lookup: bool = False) -> dict[str, Any]:
-        """Note a `RetryAfter`. If there has been nothing else for a day, use up the attempts or the lookups."""
-        now = self._execution.ctx.now()
+    def after_retry_after(self, error: errors.RetryAfter, *, runs: int = 0, is_lookup: bool = False) -> dict[str, Any]:
+        """Note a `RetryAfter`. If those before it add up to a day, use up the attempts or the lookups."""
         fields = self.counted(runs=runs)
-        fields["throttled_since"] = fields["throttled_since"] or now
-        if now - fields["throttled_since"] >= _THROTTLED_NS_MAX:
+        if fields["throttled_for"] >= _THROTTLED_NS_MAX:
             fields["failed_lookups" if is_lookup else "runs"] = self._retry.attempts
+        fields["throttled_for"] += nanoseconds(error.delay)
         return fields
 
 

@@ -109,7 +109,7 @@ class StepInJob:
         execution, retry = self._execution, self._spec.retry
         if isinstance(error, errors.RetryAfter):
             yield from self._permit.hold(error)
-            fields = self._budget.after_retry_after()
+            fields = self._budget.after_retry_after(error)
         else:
             fields = self._budget.after_failure(runs=1)
         is_exhausted = not retry.allows(fields["runs"])
@@ -142,7 +142,7 @@ class StepInJob:
         execution = self._execution
         execution.check()
         yield from execution.confirm_claim()
-        if self._spec.limits or self._budget.current().throttled_since:
+        if self._spec.limits or self._budget.current().throttled_for:
             yield from self._permit.take()
         execution.note_started(self._open_call, self._spec, self._permit)
 
