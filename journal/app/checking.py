@@ -108,7 +108,8 @@ def _check_job(opener: SessionOpener, session: Session, row: Row[JobRecord], pay
 def _check_order(session: Session, row: Row[JobRecord], payload: bytes) -> Finding | None:
     """Report a job whose recorded `ordered_by` value is not the one that this code gives to new jobs like it."""
     job = row.record
-    if job.order in (None, intake.try_order(session.ctx, session.app.handlers[job.handler], payload)):
+    handler = session.app.handlers[job.handler]
+    if handler.schedule or job.order in (None, intake.try_order(session.ctx, handler, payload)):
         return None
     problem = (
         f"job {job.op_id!r} of handler {job.handler!r} was queued before ordered_by= was added, removed or changed, so "
