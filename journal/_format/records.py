@@ -585,6 +585,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
         held_until: The end of a `RetryAfter`, or 0.
         has_waiters: Whether jobs may be waiting for the count.
         check_at: When a worker has to wake such jobs or remove expired entries.
+        nested_waits: `(owner, permit number, count)` for each count that a call inside a holder has had to wait for.
     """
 
     count: bytes
@@ -599,6 +600,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
     held_until: int = 0
     has_waiters: bool = False
     check_at: int | None = None
+    nested_waits: tuple[tuple[int, int, bytes], ...] = ()
 
 
 AppRecord = (

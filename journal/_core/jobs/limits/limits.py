@@ -104,6 +104,7 @@ class LimitState:
         self.held_until = record.held_until - error if record.held_until - error > now else 0
         self.has_waiters = record.has_waiters
         self.has_new_waiter = False
+        self.nested_waits = set(record.nested_waits)
         self._starts = [(at - error, number) for at, number in record.starts]
 
     def room(self, job: bytes = b"") -> float:
@@ -111,9 +112,10 @@ class LimitState:
         if self.held_until:
             return 0
         reserved = [*self.reservations, job].index(job)
-        return min(self._free_slots(), self._free_starts()) - reserved
+        return min(self.free_slots(), self._free_starts()) - reserved
 
-    def _free_slots(self) -> float:
+    def free_slots(self) -> float:
+        """Return how many more calls the concurrency allows."""
         if not self.bounds.concurrency:
             return math.inf
         return self.bounds.concurrency - sum(map(len, self.holders.values()))
@@ -130,7 +132,7 @@ class LimitState:
         """Return when a full count may next have room, or `None` if a call has to end first."""
         if self.held_until:
             return self.held_until
-        if self._free_slots() <= 0:
+        if self.free_slots() <= 0:
             return None
         times = [at + self.bounds.period for at, _ in self._recent_starts()]
         if self._free_starts() > 0:
@@ -142,8 +144,7 @@ class LimitState:
         self.reservations.pop(job, None)
         if self.bounds.concurrency:
             self.holders.setdefault(owner, []).append(permit)
-        if self.bounds.rate:
-            self.add_start()
+        self.add_start()
 
     def next_start_at(self) -> int | None:
         """Return when a `RetryAfter` or the rate may next allow a start, or `None` if they allow one now."""
@@ -161,6 +162,8 @@ class LimitState:
     def add_start(self) -> None:
         """Count a start against the rate."""
         rate, period = self.bounds.rate, self.bounds.period
+        if not rate:
+            return
         width = max(period // _STARTS_MAX, 1) if rate > _STARTS_MAX else 1
         intervals: dict[int, tuple[int, int]] = {}
         for at, number in sorted([*self._starts, (self._now, 1)]):
@@ -198,6 +201,7 @@ class LimitState:
             held_until=self.held_until,
             has_waiters=has_waiters,
             check_at=self.wake_at() if has_waiters else self._expires_at(),
+            nested_waits=tuple(sorted(wait for wait in self.nested_waits if wait[1] in self.holders.get(wait[0], ()))),
         )
         if self._row is None:
             return Write(records=[replace(new, at=self._now)]) if index_keys(new) else None
@@ -262,6 +266,14 @@ class LimitStates:
         """Return whether a job is in line for a count before a `limit_rank`."""
         rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
         return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
+
+    def awaited_through(self, key: bytes) -> list[bytes]:
+        """Return a count, the counts that calls inside its holders have waited for, and so on."""
+        found = [key]
+        for current in found:
+            (count,) = self.load([current])
+            found += sorted({awaited for _, _, awaited in count.nested_waits}.difference(found))
+        return found
 
     def add_waiter(self, count: LimitState, awaited_limits: tuple[bytes, ...], job: bytes) -> None:
         """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""

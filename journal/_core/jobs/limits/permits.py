@@ -1,12 +1,17 @@
-"""Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned."""
+"""Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned.
+
+A call inside an effect, step or lookup is *nested*. It cannot suspend its job, so it waits in place and ahead of the line.
+If one of its callers has a slot that it needs, it borrows that slot from the nearest one.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from journal._core.jobs.limits.limits import LimitStates, counts_for, has_just_joined, is_shared
+from journal._core.jobs.limits.limits import LimitState, LimitStates, counts_for, has_just_joined, is_shared
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
@@ -16,13 +21,17 @@ from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._format.records import JobRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
-from journal._support.marks import is_nested
+from journal._support.marks import is_nested, mark_misuse
+from journal._support.variables import setting
 from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
 
 _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""
+
+current_permit: Final[ContextVar[Permit | None]] = ContextVar("journal_permit", default=None)
+"""That of the innermost call whose function or lookup is running."""
 
 
 class Delayed(Suspended):
@@ -31,14 +40,12 @@ class Delayed(Suspended):
     Attributes:
         count: The count that the call has to wait for, or `None` if it is paused.
         retry_at: When the count may have room.
-        is_ahead: Whether the count was written by a clock that was ahead, and has yet to be corrected.
     """
 
-    def __init__(self, count: bytes | None, retry_at: int | None = None, *, is_ahead: bool = False) -> None:
+    def __init__(self, count: bytes | None, retry_at: int | None = None) -> None:
         super().__init__()
         self.count = count
         self.retry_at = retry_at
-        self.is_ahead = is_ahead
 
     def limit_name(self) -> str:
         """Return the name of the limit, or an empty string if the call is paused, or is held without a limit."""
@@ -51,6 +58,10 @@ class Permit:
     Attributes:
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
+        waited_seconds: How long nested calls have waited in place.
+        is_running: Whether an attempt is in progress.
+        slots: By count, the permit number of each slot that the call has taken or borrowed.
+        borrowers: By count, the nested call that is using such a slot.
     """
 
     def __init__(
@@ -69,11 +80,27 @@ class Permit:
         self._key = key
         self._arguments = arguments
         self._job, self._priority = b"", 0
+        self._caller = current_permit.get()
         if job is not None:
+            self._caller = None
             self._job, self._priority = keys.key_of(job), job.priority
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
         self._counted_at = 0
+        self.waited_seconds = 0.0
+        self.is_running = False
+        self.slots: dict[bytes, int] = {}
+        self.borrowers: dict[bytes, Permit] = {}
+        self._lenders: dict[bytes, Permit] = {}
+
+    def callers(self) -> list[Permit]:
+        """Return the permits of the running calls that this one is nested in, from the innermost."""
+        caller = self._caller
+        if caller is None or caller._app is not self._app:  # noqa: SLF001 - the same class
+            return []
+        if caller.is_running:
+            return [caller, *caller.callers()]
+        return caller.callers()
 
     def counts(self) -> tuple[bytes, ...]:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
@@ -117,22 +144,63 @@ class Permit:
             self._counted_at = app.ctx.now()
             counts = LimitStates(reader, self._counted_at, app)
             counts.add(rows)
-            if blocker := counts.find_blocker(wanted, self._job, rank):
-                raise Delayed(blocker.key, blocker.retry_at(), is_ahead=bool(blocker.clock_error))
+            if self.callers():
+                for count in counts.load(wanted):
+                    if not self._admits_nested(count):
+                        raise Delayed(count.key, count.next_start_at())
+            elif blocker := counts.find_blocker(wanted, self._job, rank):
+                raise Delayed(blocker.key, blocker.retry_at())
             for count in counts.load(wanted):
+                if count.key in self._lenders:
+                    count.add_start()
+                    continue
                 count.take(self._job, app.ctx.store.owner, number)
                 if count.bounds.concurrency:
                     self._number = number  # Even a commit that raises may have been applied.
+                    self.slots[count.key] = number
                     app.held_permits.add(number)
             return combine(counts.writes())
 
         return take
 
+    def _admits_nested(self, count: LimitState) -> bool:
+        """Return whether a nested call may start under a count. If so, it has borrowed any slot that a caller has."""
+        if count.next_start_at():
+            return False
+        for caller in self.callers():
+            if number := caller.slots.get(count.key):
+                if caller.borrowers.setdefault(count.key, self) is not self:
+                    return False
+                self._lenders[count.key] = caller
+                self.slots[count.key] = number
+                return True
+        return count.free_slots() > 0
+
+    def note_nested_wait(self, awaited: bytes) -> Steps[None]:
+        """Record that the callers keep their slots until a count has room. Raise `RuntimeError` if it needs those."""
+        app = self._app
+        held: dict[bytes, int] = {}
+        for caller in self.callers():
+            if awaited in caller.slots:  # The wait is for another borrower, which can use this caller's other slots.
+                break
+            held.update(caller.slots)
+
+        def decide(reader: Reader, _: object) -> Write:
+            counts = LimitStates(reader, app.ctx.now(), app)
+            for key in counts.awaited_through(awaited):
+                if key in held:
+                    raise _opposite_orders(self._spec, awaited, key)
+            for count in counts.load(held):
+                count.nested_waits.add((app.ctx.store.owner, held[count.key], awaited))
+            return combine(counts.writes())
+
+        if held:
+            yield Decision(decide)
+
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
-        if self._spec.limits or (
-            yield Read(partial(first_rows, prefix=LIMITS + self.counts()[0], limit=1), basis=set())
-        ):
+        read_hold = Read(lambda reader: reader.get([LIMITS + self.counts()[0]])[0], basis=set())
+        if self._spec.limits or (yield read_hold):
             yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
@@ -170,6 +238,10 @@ class Permit:
 
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
+        self.slots.clear()
+        while self._lenders:
+            count, lender = self._lenders.popitem()
+            del lender.borrowers[count]
         number, self._number = self._number, 0
         if not number:
             return
@@ -193,14 +265,18 @@ class Permit:
                 app.on_change()
 
     def releasing(self, steps: Steps[T]) -> Steps[T]:
-        """Run `steps`, and then `release`."""
+        """Run `steps`, in which further calls are nested in this one, and then `release`."""
+        self.is_running = True
         try:
-            result = yield from steps
+            with setting(current_permit, self):
+                result = yield from steps
         except GeneratorExit:
             raise
         except BaseException:
             yield from self.release()
             raise
+        finally:
+            self.is_running = False
         yield from self.release()
         return result
 
@@ -220,6 +296,16 @@ class Permit:
             return combine(counts.writes())
 
         yield Decision(decide)
+
+
+def _opposite_orders(spec: CallSpec, awaited: bytes, held: bytes) -> RuntimeError:
+    inner, outer = keys.split_count_key(awaited)[0], keys.split_count_key(held)[0]
+    return mark_misuse(
+        RuntimeError(
+            f"{spec.kind} {spec.name!r} needs limit {inner!r} inside a call that holds limit {outer!r}, and another "
+            "call nests them in the opposite order; nest limits in one order, or make the inner call in the handler"
+        )
+    )
 
 
 def confirm_start(app: AppContext, wanted: Iterable[bytes], counted_at: int) -> Steps[None]:

@@ -105,6 +105,7 @@ class AppContext(msgspec.Struct, kw_only=True):
         was_restored: Whether the journal had ever been restored at that time.
         on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
+        on_nested_wait: Called with the time until which a nested call waits in place, so that a test can skip it.
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         running_workers: The names of the handlers of each worker or `recover` call in this process, by its ID.
         dead_workers: The IDs of the listed workers that were dead or silent when the limits were last reviewed.
@@ -119,6 +120,7 @@ class AppContext(msgspec.Struct, kw_only=True):
     process: str
     on_error: Callable[[BaseException, Row[JobRecord] | None], None]
     on_change: Callable[[], None]
+    on_nested_wait: Callable[[int], None] = lambda _: None
     opened_after: int = 0
     was_restored: bool = False
     handlers: dict[str, HandlerSpec] = {}

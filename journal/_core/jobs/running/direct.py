@@ -47,26 +47,35 @@ def link_nested(ctx: Context, spec: CallSpec, encoded_key: bytes, outer: tuple[s
 
 
 def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
-    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`."""
-    pause = Pause(interval_seconds=POLL_SECONDS)
+    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`, unless it is nested."""
+    pause, endless_pause = Pause(interval_seconds=POLL_SECONDS), Pause(math.inf, POLL_SECONDS)
     while True:
+        started = app.ctx.monotonic()
         try:
             return (yield from permit.releasing(attempt()))
         except Delayed as delayed:
             permit.was_delayed = True
             name, retry_at, count = delayed.limit_name() or spec.name, delayed.retry_at, delayed.count
-        if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
+        callers = permit.callers()
+        if count and not callers:
             yield from permit.keep_place(count)
+        if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
             changed = yield from permits.free_slots_of_dead_owners(app)
             changed += yield from review_counts(app, [count])
             if changed:
                 app.on_change()
                 continue
+        if callers and retry_at:
+            app.on_nested_wait(retry_at)
+        elif callers and count:
+            yield from permit.note_nested_wait(count)
         try:
-            yield pause
+            yield endless_pause if callers else pause
         except DeadlineError:
             yield from permit.give_up_place()
             raise errors.LimitExceededError(name, retry_at) from None
+        for caller in callers:
+            caller.waited_seconds += app.ctx.monotonic() - started
 
 
 def _store_failure(recorder: Recorder, call: CallRecord, permit: Permit, failure: Failure) -> Steps[None]:

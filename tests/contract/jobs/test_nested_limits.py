@@ -1,0 +1,115 @@
+"""Limits and pauses of calls inside an effect or step."""
+
+import asyncio
+import threading
+from typing import Any
+
+import pytest
+
+from journal import App, Retry
+from tests.support.service import BY, COMPLETED, Site, status
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
+
+
+@pytest.fixture
+def app(site: Site) -> App:
+    return site.deploy(wait_timeout=0)
+
+
+@pytest.mark.parametrize("rate,times", [(None, [0, 0]), ((1, 10), [10, 30])])
+def test_inner_call_shares_its_callers_slot_and_counts_as_a_start(site: Site, app: App, rate: Any, times: Any) -> None:
+    api = app.limit("api", concurrency=1, rate=rate)
+    start = site.clock()
+
+    @app.step(once_per=lambda user: user, limit=api)
+    def customer_id(user: str) -> str:
+        site.done.append((site.clock() - start) // 10**9)
+        return f"cus_{user}"
+
+    @app.effect(limit=api)
+    def charge(user: str) -> str:
+        return customer_id(user)
+
+    @app.handler
+    def pay(user: str) -> str:
+        return charge(user)
+
+    jobs = pay.submit_all([("1", "ann"), ("2", "bob")])
+    site.run()
+    assert ([job.result(0) for job in jobs], site.done) == (["cus_ann", "cus_bob"], times)
+
+
+def test_inner_calls_use_the_shared_slot_one_at_a_time(site: Site, app: App) -> None:
+    api = app.limit("api", concurrency=1)
+
+    @app.step(once_per=lambda page: page, limit=api)
+    async def fetch(page: int) -> None:
+        site.done.append("start")
+        await asyncio.sleep(0.01)
+        site.done.append("end")
+
+    @app.step(once_per=lambda: "all")
+    async def fetch_all() -> None:
+        await asyncio.gather(fetch(1), fetch(2), fetch(3))
+
+    @app.effect(limit=api)
+    async def export() -> None:
+        await fetch_all()
+
+    @app.handler
+    async def work(_: int) -> None:
+        await export()
+
+    job = work.submit(1, id="1")
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["start", "end"] * 3)
+
+
+@pytest.mark.slow
+def test_pause_of_an_inner_effect_does_not_count_against_run_timeout(site: Site, app: App) -> None:
+    @app.effect(once_per=lambda: "once")
+    async def mail() -> None:
+        site.done.append("mail")
+
+    @app.effect(idempotent=True, run_timeout=0.5, retry=Retry(attempts=1))
+    async def welcome() -> None:
+        sending = asyncio.create_task(mail())
+        await asyncio.wait([sending], timeout=1)
+        site.done.append("resume")
+        await asyncio.to_thread(site.admin.resume, "effect", "mail", **BY)
+        await sending
+
+    @app.handler
+    async def work(_: int) -> None:
+        await welcome()
+
+    job = work.submit(1, id="1")
+    site.admin.pause("effect", "mail", **BY)
+    site.run()
+    assert (status(job), site.done) == (COMPLETED, ["resume", "mail"])
+
+
+def test_limits_that_are_nested_in_opposite_orders_raise(site: Site) -> None:
+    app = site.deploy()
+    limits = {name: app.limit(name, concurrency=1) for name in ("crm", "shop")}
+    both_hold = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
+
+    def nest(outer: str, inner: str) -> Any:
+        @app.step(name=f"read_{inner}", once_per=lambda: 1, limit=limits[inner])
+        def read() -> str:
+            return "done"
+
+        @app.step(name=f"copy_{outer}", once_per=lambda: 1, limit=limits[outer])
+        def copy() -> str:
+            both_hold.wait()
+            try:
+                return read()
+            except RuntimeError as error:
+                return str(error)
+
+        return copy
+
+    calls = [BackgroundCall(copy) for copy in (nest("crm", "shop"), nest("shop", "crm"))]
+    done, error = sorted(call.result() for call in calls)
+    assert done == "done"
+    assert "opposite order" in error
