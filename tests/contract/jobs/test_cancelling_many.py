@@ -9,6 +9,7 @@ import pytest
 
 from journal import App, Cancelled, JobCancelledError
 from journal._core.jobs.changes import batches, cancelling
+from journal._runtime.group_commit import GroupCommit
 from journal.admin import Applied
 from journal.app.worker.services import Services
 from tests.support.service import BY, Site
@@ -225,3 +226,22 @@ def test_worker_runs_other_jobs_while_it_cancels_a_tree(site: Site, app: App, mo
     )
     assert unrelated.info().status == "completed"
     assert claim.position < max(job.position for job in app.jobs(status="cancelled"))
+
+
+@pytest.mark.parametrize("has_limit", [False, True])
+def test_descendant_does_not_start_if_the_writes_of_a_round_are_applied_in_another_order(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch, has_limit: bool
+) -> None:
+    """That happens if PostgreSQL makes the worker decide again, or if the main thread leads the commit."""
+
+    @app.handler(limit=[app.limit("mails", concurrency=2)] if has_limit else [], on_cancel="raise")
+    def work(number: int) -> None:
+        site.done.append(number)
+
+    root = tree(site, lambda: [work.submit(number, id=str(number), delay=60) for number in range(3)], 1)
+    cancel_and_die(root, monkeypatch)
+    commit = GroupCommit.commit
+    monkeypatch.setattr(GroupCommit, "commit", lambda group, writes: commit(group, writes[::-1]))
+    monkeypatch.setattr(Services, "poll_topics", lambda _: False)
+    site.recover(after=60)
+    assert (site.done, statuses(app)) == ([], {"cancelled"})

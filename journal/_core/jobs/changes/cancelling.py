@@ -89,8 +89,8 @@ def _descendants(reader: Reader, root: JobRecord) -> Iterator[JobRecord]:
             levels.pop()
 
 
-def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader, _: object) -> Write:
-    """Return the write that cancels a job if one of its ancestors is marked. It precedes the claim of a child."""
+def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader) -> Write:
+    """Return the write that cancels a job if one of its ancestors is marked. It replaces the claim of a child."""
     prefix = WAITERS + Topic.DESCENDANTS
     marked = {key_of(row.record): row.record for row in store.scan_valid(reader, prefix, store.prefix_end(prefix))}
     ancestor: JobRecord | None = job

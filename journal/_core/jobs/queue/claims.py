@@ -399,11 +399,6 @@ class Queue:
 
         now = self._app.ctx.now()
         parts = [_Part(ending, _note_ending) for ending in endings]
-        jobs = [choice.job.row.record for choice in choices]
-        # If one of these cancels its job, the claim conflicts, and that result is the one that counts.
-        parts += [
-            _Part(Decision(partial(cancel_if_below_mark, job, now)), lambda *_: False) for job in jobs if job.parent
-        ]
         parts += self._claims(choices, now)
         if parts or not is_busy:
             parts += self._cursors(now)
@@ -419,6 +414,8 @@ class Queue:
         for choice in choices:
             if choice.counts and choice.write is None:
                 limited.append(choice)
+            elif choice.job.row.record.parent:
+                yield _Part(Decision(partial(self._write_child, choice, now)), partial(self._note_choices, [choice]))
             else:
                 yield _Part(self._write(choice, now), partial(self._note_choices, [choice]))
         if limited:
@@ -441,6 +438,13 @@ class Queue:
         write.basis = choice.basis
         return write
 
+    def _write_child(self, choice: _Choice, now: int, reader: Reader, _: object) -> Write:
+        """Act like `_write`, but cancel the job instead if its tree is being cancelled."""
+        cancellation = cancel_if_below_mark(choice.job.row.record, now, reader)
+        if cancellation.records:
+            return cancellation
+        return self._write(choice, now)
+
     def _claim_limited(self, choices: list[_Choice], reader: Reader, _: object) -> Write:
         """Claim the jobs for which the limits have room. `answer` has the new `blocked` and the full counts.
 
@@ -450,9 +454,12 @@ class Queue:
         now = self._app.ctx.now()
         counts = limits.LimitStates(reader, now, self._app)
         counts.load(key for choice in choices for key in choice.counts)
-        writes, blocked, full = [], {}, set()
+        writes, cancellations, blocked, full = [], [], {}, set()
         for choice in choices:
             job = choice.job.row.record
+            if job.parent and (cancellation := cancel_if_below_mark(job, now, reader)).records:
+                cancellations.append(cancellation)
+                continue
             key = keys.key_of(job)
             own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
             was_in_line = bool(job.awaited_limits) and job.awaited_limits == own_counts
@@ -476,7 +483,7 @@ class Queue:
                 line = {"topics": (Topic.LIMIT + blocker.key,), "awaited_limits": own_counts, "limited_since": since}
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
                 writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
-        write = combine([*writes, *counts.writes()])
+        write = combine([*writes, *cancellations[:1], *counts.writes()])  # Two might wake the same job.
         write.answer = blocked, full
         return write
 
@@ -510,7 +517,8 @@ class Queue:
         written = {keys.key_of(row.record): row for row in appended(result) if isinstance(row.record, JobRecord)}
         for choice in choices:
             row = written.get(keys.key_of(choice.job.row.record))
-            if row is not None and row.record.status == "running":
+            # A running job with `claim` is that of another execution, which has been asked to clean up.
+            if row is not None and row.record.status == "running" and not row.record.claim:
                 has_history = not choice.job.row.record.is_new
                 outcome.claims.append(Claim(row, choice.payload, has_history, choice.counts))
                 self._turns[choice.handler.name, 0] = next(self._turn_numbers)
