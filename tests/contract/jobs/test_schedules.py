@@ -211,7 +211,7 @@ def test_job_that_is_started_by_hand_waits_for_a_cleanup(site: Site, app: App) -
     report.job("2026-01-01T01:00:00Z").cancel()
     site.run(until=900)
     assert [job.status for job in app.jobs()] == ["waiting", "pending"]
-    assert app.check() == []
+    assert list(app.check()) == []
     site.run(until=900)
     assert [job.status for job in app.jobs()] == ["cancelled", "completed"]
 
