@@ -95,7 +95,8 @@ def _plan_for_key(call: CallRecord, scope: Scope, reader: Reader) -> Decision | 
         return tombstones.remove_key(state, now)
     if state.record.at > scope.cutoff:
         return None
-    calls, jobs = [], []
+    calls = []
+    jobs: list[Row[JobRecord]] = []
     for caller in reading.read_callers(reader, call.kind, call.key):
         (job,) = reader.get([JOBS + caller.record.job])
         if caller.record.at > scope.cutoff or (job and not _has_expired(job, scope)):

@@ -219,6 +219,7 @@ def test_cancel_reaches_descendants_of_deleted_jobs(app: App, clock: ManualClock
     assert len(log) == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [1, 6.5])
 def test_children_of_a_reused_id_run_even_if_they_ended_later(app: App, clock: ManualClock, days: float) -> None:
     log = []
@@ -245,3 +246,23 @@ def test_children_of_a_reused_id_run_even_if_they_ended_later(app: App, clock: M
         fast_forward(app, clock, until=WEEK)
 
     assert log == ["welcome", "mail", "mail"]
+
+
+def test_jobs_that_submit_each_other_end_after_one_id_is_forgotten(app: App, clock: ManualClock) -> None:
+    log = []
+
+    @app.handler
+    def visit(page: str) -> None:
+        if page == "a":
+            log.append(page)
+            visit.submit("b", id="b")
+        elif page == "b":
+            app.sleep("slow", 2 * WEEK)
+            visit.submit("a", id="a")
+
+    visit.submit("a", id="a")
+    for _ in range(6):
+        app.recover()
+        clock.advance(WEEK)
+
+    assert log == ["a", "a"]
