@@ -150,6 +150,8 @@ class Write(msgspec.Struct, gc=False):
         answer: Any value that a `Decision` passes back to its caller.
         incarnation: The ID of the last restore that the caller knew of. If the journal has been marked as restored
             again, a write that opens an intent results in a `Conflict`.
+        restored_at: The `Store.restored_at` that the caller saw before its earlier reads and writes, or `None`. If that
+            has changed, they may have been lost, and the result is a `Conflict`.
         basis: The states that the reads behind this write saw. If a crash or a failover has removed one of them from
             the log, the result is a `Conflict`.
         traces: If the operations come from the outbox, the `trace` of each entry by op_id. It is only logged.
@@ -162,6 +164,7 @@ class Write(msgspec.Struct, gc=False):
     rewrites: Sequence[tuple[int, LogRecord]] = ()
     answer: Any = None
     incarnation: str = ""
+    restored_at: int | None = None
     basis: Basis | None = None
     traces: dict[str, str] | None = None
 
@@ -285,6 +288,11 @@ class Store(Reader, Protocol):
     journal_id: str
     owner: int
     is_restored: bool
+
+    @property
+    def restored_at(self) -> int:
+        """A number that grows whenever this handle detects that commits were lost. It is 0 in a local store."""
+
     is_remote: bool
     closed_reason: str | None
 

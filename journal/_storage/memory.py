@@ -32,6 +32,7 @@ class MemoryStore:
         self.journal_id = secrets.token_hex(16)
         self.owner = 1
         self.is_restored = False
+        self.restored_at = 0
         self.closed_reason: str | None = None
         self._lock = threading.RLock()
         self._log: list[Any] = []

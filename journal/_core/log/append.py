@@ -61,7 +61,7 @@ class Encoded(msgspec.Struct, frozen=True):
 
 
 def extended(request: _Request, extra: _store.Write) -> _Request:
-    """Return a request that also has the guards, records and rows of `extra`, after its own."""
+    """Return a request that also has the guards, records and rows of `extra`, after its own, and its `restored_at`."""
     if isinstance(request, _store.Decision):
         return _store.Decision(lambda reader, cache: _extend(request.decide(reader, cache), extra))
     return _extend(request, extra)
@@ -69,7 +69,7 @@ def extended(request: _Request, extra: _store.Write) -> _Request:
 
 def _extend(write: _store.Write, extra: _store.Write) -> _store.Write:
     records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
-    return replace(write, guards=write.guards | extra.guards, records=records, rows=rows)
+    return replace(write, guards=write.guards | extra.guards, records=records, rows=rows, restored_at=extra.restored_at)
 
 
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`

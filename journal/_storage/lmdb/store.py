@@ -39,6 +39,7 @@ class LmdbStore:
     """An open journal directory. `Store` and `Maintenance` document the methods."""
 
     is_remote = False
+    restored_at = 0
     allows_move = False  # whether a sealed or incoming journal can be opened
     oldest_format = FORMAT_VERSION
     # Every public call reads this, and `attrgetter` runs no Python code.

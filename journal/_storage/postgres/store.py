@@ -87,6 +87,10 @@ class PostgresStore(QueryReader):
     def is_restored(self) -> bool:
         return self.session.is_restored
 
+    @property
+    def restored_at(self) -> int:
+        return self.session.witness.restored_at
+
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         with self._read_slot():
             return unpack(self.session.read(query))

@@ -120,7 +120,8 @@ class Writer:
                         continue
                     entry.outcome = error
             write = entry.outcome if isinstance(entry.outcome, Write) else Write()
-            if self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write):
+            is_outdated = write.restored_at not in (None, self._session.witness.restored_at)
+            if is_outdated or (self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write)):
                 entry.pending.result = Conflict.of(write, reader.get(list(write.guards)))
                 continue
             plan = None

@@ -166,3 +166,54 @@ def fork_in_effect(url: str, recipient: Recipient) -> int:
     with journal.open(url, connect=factory) as j:
         j.effect("parent", run=run)
     return factory.call_count
+
+
+def order_app(url: str, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any, Any, Any]:
+    """Return an app and its handlers. An order submits a child and sends a message between two calls of `pause`."""
+    app = journal.App(url, concurrency=1)  # `recover` then makes no request while a handler runs.
+
+    @app.handler
+    def mail(_: str) -> str:
+        return "sent"
+
+    @app.handler
+    def ledger(_: str) -> Any:
+        return app.wait_for("entry")
+
+    def send(end: str) -> Any:
+        pause()
+        child = mail.submit(end, id="child")
+        ledger.job("ledger").deliver("entry", end)
+        pause()
+        if end == "fail":
+            raise ValueError("out of stock")
+        return child
+
+    @app.handler(permanent=ValueError)
+    def order(end: str) -> None:
+        child = send(end)
+        if end == "sleep":
+            app.sleep("later", 0.1)
+        elif end == "wait":
+            child.result()
+        elif end == "submit":
+            mail.submit(end, id="second")
+
+    return app, order, mail, ledger
+
+
+def run_order(url: str, detects_early: bool) -> None:
+    """Run the orders. Only the first execution pauses, until the parent sends a message."""
+    pauses = ["claimed", "sent"]
+    mock.patch.object(import_postgres("owners"), "HEARTBEAT_SECONDS", 600).start()  # It would detect the loss too.
+
+    def pause() -> None:
+        if pauses:
+            send_to_parent(pauses.pop(0))
+            receive_from_parent()
+            if detects_early:
+                app.journal.head()
+
+    app, *_ = order_app(url, pause)
+    with contextlib.closing(app):
+        app.recover()

@@ -1,5 +1,6 @@
 """Failovers and restores that lose commits, and a synchronous standby that does not answer."""
 
+import contextlib
 import itertools
 import shutil
 from collections.abc import Callable
@@ -10,12 +11,13 @@ import pytest
 
 from journal import JournalClosedError
 from journal._runtime.handle import import_postgres
+from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Open, Recipient, wait_for_row
 from tests.faults.postgres.network import Proxy
 from tests.support.journals import leave_open, phases
 from tests.support.postgres import Cluster, run, sql
-from tests.support.threads import BackgroundCall, BlockingStub
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 Restore = Callable[[], None]
 
@@ -142,6 +144,36 @@ def test_owner_releases_an_intent_if_a_failover_lost_its_outcome(
     assert hosts.outcome_of(calls["active"].result) == "run"
     assert phases(j, "active") == ["intent", "accepted"]
     assert list(j.verify()) == []
+
+
+@pytest.mark.parametrize(
+    "end,detects_early",
+    [*itertools.product(["complete", "fail", "sleep", "wait", "submit"], [False]), ("complete", True), ("wait", True)],
+)
+def test_job_that_runs_through_a_failover_loses_no_child_and_no_message(
+    proxy: Proxy, copy_server: Callable[[str], Restore], processes: Processes, end: str, detects_early: bool
+) -> None:
+    app, order, _, ledger = hosts.order_app(proxy.url)
+    with contextlib.closing(app):
+        ledger.submit("", id="ledger")
+        order.submit(end, id="order")
+    worker = processes.start(hosts.run_order, proxy.url, detects_early)
+    assert worker.receive() == "claimed"
+    fail_over = copy_server("replica")  # The standby has the job's claim, and nothing after it.
+    worker.send("continue")
+    assert worker.receive() == "sent"
+    fail_over()
+    worker.send("continue")
+    worker.value()
+
+    app, order, mail, ledger = hosts.order_app(proxy.url)
+    with contextlib.closing(app):
+        app.journal.confirm_restored()
+        wait_until(lambda: app.recover() and order.job("order").info().status in ("completed", "failed"))
+        assert (order.job("order").info().status == "failed") == (end == "fail")
+        assert mail.job("child").result(0) == "sent"
+        assert ledger.job("ledger").result(0) == end
+        assert list(app.journal.verify()) == []
 
 
 def test_effect_does_not_run_until_the_synchronous_standby_has_its_intent(

@@ -27,6 +27,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
         is_settled: Whether every effect of the job is known to have a final outcome.
         used_values: The positions of the delivered values that cannot end a wait. See `Inbox.used`.
         has_used_reservations: Whether the execution made the limited call for which the job was woken.
+        restored_at: As in `Write`. If a failover has lost commits, the ending is refused, and `rescue` releases the job.
     """
 
     event: Transition
@@ -50,6 +51,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     is_settled: bool = False
     used_values: frozenset[int] = frozenset()
     has_used_reservations: bool = False
+    restored_at: int | None = None
 
 
 _STORED_FIELDS: Final = (
@@ -79,11 +81,12 @@ def end_quickly(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int)
     job = claim.record
     is_final = ending.event in FINAL_EVENTS
     has_reservations = job.awaited_limits and not ending.has_used_reservations
-    has_follow_up = is_final and (job.order or not ending.is_settled)
+    has_follow_up = is_final and (job.order or ending.used_values or not ending.is_settled)
     has_follow_up = has_follow_up or _gives_way(job, ending)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
         return end_execution(app, claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
+    write.restored_at = ending.restored_at
     if is_final:
         write.guards[WATCHED + key_of(job)] = 0
     return write
@@ -118,7 +121,7 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
             writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:
             writes = _suspend(reader, row, ending, at, counts)
-        return combine([*writes, *counts.writes()])
+        return combine([*writes, *counts.writes(), Write(restored_at=ending.restored_at)])
 
     return Decision(decide, prefetch=2 if ending.awaited_limits else 1)
 

@@ -188,7 +188,7 @@ def combine(writes: Iterable[Write]) -> Write:
     rows: list[tuple[bytes, bytes | None]] = []
     basis: Basis = set()
     superseded = set()
-    space_class, incarnation = SpaceClass.NEW_WORK, ""
+    space_class, incarnation, restored_at = SpaceClass.NEW_WORK, "", None
     for write in writes:
         previous = getattr(write.records[0], "previous", 0) if write.records else 0
         if previous > 0 and previous in superseded:
@@ -202,7 +202,11 @@ def combine(writes: Iterable[Write]) -> Write:
         basis.update(write.basis or ())
         space_class = max(space_class, write.space_class)
         incarnation = incarnation or write.incarnation
-    return Write(guards, records, rows, space_class, incarnation=incarnation, basis=basis or None)
+        if write.restored_at is not None:
+            restored_at = write.restored_at
+    return Write(
+        guards, records, rows, space_class, incarnation=incarnation, restored_at=restored_at, basis=basis or None
+    )
 
 
 def appended(result: Receipt | Conflict) -> list[Row[Any]]:

@@ -339,10 +339,13 @@ class Execution:
     # The claim
 
     def check_claim(self, current: Row[JobRecord] | None) -> None:
-        """Raise `Suspended` if the job's current row shows that it was cancelled or taken over."""
-        if current is None or current.position != self.claim.position:
+        """Raise `Suspended` if the job's current row shows that it was cancelled or taken over, or after a failover."""
+        if current is None or current.position != self.claim.position or self._has_lost_commits():
             raise self.suspend(Ending(event="release"))
         self.confirmed_at = self.ctx.monotonic()
+
+    def _has_lost_commits(self) -> bool:
+        return self.ctx.store.restored_at != self.recorder.restored_at
 
     def confirm_claim(self) -> Steps[None]:
         """Check the claim before a step runs. A remote store is not asked again within one poll interval."""
@@ -360,10 +363,10 @@ class Execution:
         return bool(self.replay.unreached) and not (self.is_live or self.endings or self.has_returned)
 
     def check(self) -> None:
-        """Raise `Suspended` if the execution is ending or the worker is shutting down."""
+        """Raise `Suspended` if the execution is ending, the worker is shutting down, or a failover has lost commits."""
         if self.is_suspended() or self._has_ended:
             raise Suspended
-        if self.is_stopping():
+        if self.is_stopping() or self._has_lost_commits():
             raise self.suspend(Ending(event="release"))
 
     def stop_if_dry(self) -> None:
@@ -445,6 +448,7 @@ class Execution:
             is_settled=all(key in self.settled for kind, key in self.history.calls if kind == "effect"),
             used_values=self.history.inbox.used(),
             has_used_reservations=not self.limited_since,
+            restored_at=self.recorder.restored_at,
         )
 
     def _better_worker(self, workers: dict[int, WorkerRow], ending: Ending) -> int:

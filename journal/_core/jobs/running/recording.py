@@ -121,9 +121,12 @@ class Recorder:
 class JobRecorder(Recorder):
     """Writes the records of a job's calls. Every write conflicts if the job was cancelled or taken over.
 
+    It also conflicts if a failover has lost commits, because the execution remembers calls that the journal may lack.
+
     `check_claim` gets the job's current row after each commit. It and `before_write` may raise `Suspended`.
 
     Attributes:
+        restored_at: The `Store.restored_at` at the start of the execution.
         notes: The failures and cancellations that the handler has seen. They are stored if it goes on to another call.
     """
 
@@ -140,6 +143,7 @@ class JobRecorder(Recorder):
     ) -> None:
         super().__init__(app, app.ctx)
         self.claim = claim
+        self.restored_at = app.ctx.store.restored_at
         self.calls = history.calls
         self.notes: dict[CallId, Update] = {}
         self._key = key_of(claim.record)
@@ -157,7 +161,8 @@ class JobRecorder(Recorder):
     def build(self, updates: Sequence[Update]) -> Write:
         """Also guard the claim."""
         self._before_write()
-        return combine([super().build(updates), Write({JOBS + self._key: self.claim.position})])
+        guard = Write({JOBS + self._key: self.claim.position}, restored_at=self.restored_at)
+        return combine([super().build(updates), guard])
 
     def note_result(self, own: Write, result: Receipt | Conflict) -> None:
         """First check the claim. If the commit has succeeded, that is still the job's row."""
