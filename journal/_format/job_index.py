@@ -258,7 +258,7 @@ def topics_of(job: JobRecord) -> list[bytes]:
     match job.reason:
         case "in-flight":
             topics.append(Topic.END_OF_ATTEMPT + (job.effect or b""))
-        case "restored":
+        case "restored" if Topic.CONFIRMATION not in topics:
             topics.append(Topic.CONFIRMATION + b"")
         case "code-changed" if job.required_declarations:
             topics.append(Topic.DECLARATION + encode((job.handler, job.required_declarations)))

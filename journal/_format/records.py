@@ -488,7 +488,8 @@ class MessageRecord(Stored, frozen=True, tag=9):
 
     Attributes:
         id: The sender's ID for the value, or `None`.
-        error: Why a wait rejected the value. The record then supersedes the delivery.
+        error: Why a wait rejected the value. The record then supersedes the delivery. With an error and no `value`, it
+            shows that the job has finished without reading the value.
     """
 
     job: bytes

@@ -40,7 +40,7 @@ PASSED: Final = b"\x05"  # position of an operation + key -> the encoded key of 
 HANDLERS: Final = b"\x06"  # name -> HandlerRow
 WORKERS: Final = b"\x07"  # random ID -> WorkerRow
 EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> EffectRow
-WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it
+WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it, or it has messages
 OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
 REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
 

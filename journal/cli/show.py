@@ -122,6 +122,8 @@ def _describe_job(detail: JobDetail) -> Iterator[str]:
     awaited += [f"event {name}" for name in detail.awaited_events]
     if awaited:
         yield f"waits for: {', '.join(awaited)}"
+    for name, event_id in detail.unread_events:
+        yield f"unread message: {name} {event_id or ''}".rstrip()
     for title, call in (("recorded call", detail.missing_call), ("new call", detail.new_call)):
         if call is not None:
             yield f"{title}: {call.kind} {common.format_key(call.key)} {common.format_json(call.arguments)}".rstrip()

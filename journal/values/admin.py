@@ -213,6 +213,8 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         children: How many of the jobs that it submitted have each status, such as `{"completed": 3}`.
         awaited_jobs: Up to 20 unfinished jobs that it waits for, in a wait or because of `ordered_by`.
         awaited_events: The names under which it waits for a value from `Job.deliver`.
+        unread_events: The name and ID of each delivered value that a wait rejected, or that was unread when the job
+            finished. The values are in `timeline`.
         missing_call: If a replay took another path, the earlier call that the replay skipped. Otherwise `None`.
         new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
             about to complete, or if there is no `missing_call`.
@@ -228,6 +230,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
     children: dict[str, int]
     awaited_jobs: list[JobInfo]
     awaited_events: list[str]
+    unread_events: list[tuple[str, str | None]]
     missing_call: Call | None
     new_call: Call | None
     changed_arguments: list[str]

@@ -204,6 +204,8 @@ def test_values_with_different_ids_queue_up(collector: Collector, command: Comma
     collector.submit("a")
     for event_id, value, status in (("1", 1, 0), ("2", 2, 0), ("1", 3, 1)):
         command(f"deliver a card {value} --id {event_id} --reason test", status)
+    command("cancel a --reason test")
+    assert "unread message: card 2" in command("show a").stdout
 
 
 def test_known_duplicate_is_listed_until_it_is_acknowledged(collector: Collector, command: Command) -> None:

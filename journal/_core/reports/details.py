@@ -187,7 +187,10 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
     operation = _read_operation(store, job.operation)
     if operation is None:
         raise JobNotFoundError(job.handler, job.op_id, "expired")
-    rows: list[Row] = [operation, *read_versions(store, row), *scan_all(store, EVENTS + key)]
+    events = sorted(scan_all(store, EVENTS + key), key=attrgetter("position"))
+    rows: list[Row] = [operation, *read_versions(store, row)]
+    rows += [version for event in events for version in read_versions(store, event)]
+    unread = [event.record for event in events if getattr(event.record, "error", None)]
     calls = sorted(job_reading.read_calls(store, job), key=attrgetter("position"))
     effects = []
     for call in calls:
@@ -212,6 +215,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
         children={status: children[status] for status in STATUSES if children[status]},
         awaited_jobs=list(map(info_of, _awaited_jobs(store, job, topics))),
         awaited_events=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
+        unread_events=[(event.name, event.id) for event in unread],
         missing_call=missing_call,
         new_call=new_call,
         changed_arguments=list(getattr(job.divergence, "changed", None) or ()),

@@ -47,6 +47,7 @@ APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
     ("durability/event", None): ("info", "event_delivered"),
     ("durability/event", "expired"): ("info", "wait_expired"),
     ("durability/event", "rejected"): ("warning", "event_rejected"),
+    ("durability/event", "unread"): ("warning", "event_unread"),
     ("durability/submission", None): ("info", "submission_recorded"),
     ("durability/labels", None): ("info", "labels_recorded"),
     ("durability/pause", "paused"): ("info", "work_paused"),
@@ -183,7 +184,9 @@ def _event_fields(event: records.MessageRecord) -> dict[str, Any]:
     fields = _job_identity(event.job) | {"wait": event.name}
     if event.id is not None:
         fields["event_id"] = event.id
-    if event.value is None:
+    if event.value is None and event.error is not None:
+        fields.update(outcome="unread", error=event.error)
+    elif event.value is None:
         fields["outcome"] = "expired"
     elif event.error is not None:
         fields.update(outcome="rejected", error=event.error)

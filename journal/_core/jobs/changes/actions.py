@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from journal._codec.keys import check_name
 from journal._core.jobs.changes import cancelling, messages, resuming
 from journal._core.jobs.changes.batches import Change
@@ -32,7 +34,9 @@ def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = com
     """Store a value for a job's waits, and return whether it is the one that counts. See `Job.deliver`."""
 
     def decide(reader: Reader) -> Write:
-        write = messages.delivery(reader, find(reader), event)
+        row = find(reader)
+        now = ctx.now()  # The commit may have waited for a lock.
+        write = messages.delivery(reader, row, replace(event, at=now), now)
         write.answer = messages.is_accepted(ctx, write, event)
         return write
 

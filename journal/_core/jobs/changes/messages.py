@@ -8,7 +8,7 @@ from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import change, combine, notify, supersede
-from journal._core.jobs.model.topics import event_topic, read_sources
+from journal._core.jobs.model.topics import event_topic, job_topic, read_sources, watch
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import FINISHED, JobRecord, MessageRecord, OutboxRow
@@ -60,23 +60,25 @@ def has_value(ctx: Context, name: reading.JobName, event: MessageRecord, value_t
         return False
 
 
-def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord) -> Write:
-    """Return the write that delivers a value. Its `answer` is the value that the job has under that name and ID."""
+def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord, at: int) -> Write:
+    """Return the write that delivers a value. Its `answer` is the value that the job has under that name and ID.
+
+    `event.at` is the time that waits compare with their deadlines.
+    """
     job = row.record
     key = keys.key_of(job)
     (earlier,) = reader.get([keys.event_key(key, event.name, event.id)])
-    is_replaceable = earlier is not None and earlier.record.error is not None and event.id is None
-    if earlier is not None and not is_replaceable:
+    if earlier is not None and earlier.record.error is None:
         return Write(answer=earlier.record.value)
-    if job.status in FINISHED:
+    if job.status in FINISHED or (earlier is not None and event.id is not None):
         return Write()
     fields = {"job": key, "value": event.value, "actor": event.actor, "note": event.note, "error": None}
     unstored = Row(b"", 0, MessageRecord(job=key, name=event.name, at=event.at, value=None, id=event.id))
-    writes = [supersede(earlier or unstored, event.at, **fields)]
+    writes = [supersede(earlier or unstored, event.at, **fields), watch([job_topic(job)])]
     if event_topic(event.name) in keys.topics_of(job):
-        writes.append(notify(row, event.at))
+        writes.append(notify(row, at))
     elif _may_wait_with_new_code(reader, job, event.name):
-        writes.append(change(row, "wake", event.at))
+        writes.append(change(row, "wake", at))
     write = combine(writes)
     write.answer = event.value
     return write
@@ -106,5 +108,5 @@ def outbox_entry(name: reading.JobName, event: MessageRecord) -> OutboxRow:
 def deliver_entry(reader: Reader, entry: OutboxRow, at: int) -> Write:
     """Return the write that delivers the value of an outbox entry. Raise `JobNotFoundError` if it has no job."""
     row = reading.find_job(reader, reading.JobName(entry.handler, entry.op_id, stream=entry.stream))
-    event = MessageRecord(job=b"", name=entry.event or "", at=at, value=entry.payload, id=entry.event_id)
-    return delivery(reader, row, event)
+    event = MessageRecord(job=b"", name=entry.event or "", at=entry.at, value=entry.payload, id=entry.event_id)
+    return delivery(reader, row, event, at)

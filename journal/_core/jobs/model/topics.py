@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from operator import attrgetter
-from typing import Any
+from typing import Any, Final
 
 from journal import _store as store
-from journal._core.jobs.model.reading import get_all, read_waiters
-from journal._core.jobs.model.states import notify
+from journal._core.jobs.model.reading import get_all, read_calls, read_waiters
+from journal._core.jobs.model.states import notify, supersede
 from journal._format import job_index as keys
 from journal._format.job_index import JOBS, Topic
 from journal._format.records import FINISHED, CallRecord, JobRecord, MessageRecord
 from journal._store import WATCHED, Reader, Row, Write
+
+_UNREAD: Final = "the job finished without reading this message"
 
 
 class Inbox:
@@ -36,10 +38,15 @@ class Inbox:
         if call.kind == "wait" and not call.sources:
             self._taken_by[call.key] = call.answer[0] if call.answer else 0
 
-    def next_value(self, name: str) -> Row[MessageRecord] | None:
-        """Return the first value of a name that no wait has taken or rejected."""
+    def unused(self) -> list[Row[MessageRecord]]:
+        """Return the values that no wait has taken or rejected."""
         used = self.used()
-        return next((row for row in self._values.get(name, ()) if row.position not in used), None)
+        return [row for rows in self._values.copy().values() for row in rows if row.position not in used]
+
+    def next_value(self, name: str, counts: Callable[[Row[Any]], bool] = lambda _: True) -> Row[MessageRecord] | None:
+        """Return the first value of a name that no wait has taken or rejected, and for which `counts` is true."""
+        used = self.used()
+        return next((row for row in self._values.get(name, ()) if row.position not in used and counts(row)), None)
 
     def value_at(self, name: str, position: int) -> Row[MessageRecord] | None:
         """Return the value that was delivered at a position."""
@@ -111,14 +118,33 @@ def read_sources(reader: Reader, job: JobRecord) -> tuple[bytes, ...]:
 
 
 def watch(topics: Iterable[bytes]) -> Write:
-    """Return the write that makes the jobs in `topics` look for waiters when they finish. Other jobs read nothing."""
+    """Return the write that makes the jobs in `topics` look for waiters and unread values when they finish."""
     return Write(rows=[(WATCHED + topic[1:], b"\x01") for topic in topics if topic.startswith(Topic.JOB)])
 
 
 def wake_watchers(reader: Reader, job: JobRecord, at: int) -> list[Write]:
-    """Return the writes that wake the jobs that wait for `job`, which is watched and is finishing."""
-    waiters = read_waiters(reader, job_topic(job))
-    return [Write(rows=[(WATCHED + keys.key_of(job), None)]), *(notify(row, at) for row in waiters)]
+    """Return the writes for a watched job that is finishing. They wake its waiters, and mark its unread values."""
+    wakes = [notify(row, at) for row in read_waiters(reader, job_topic(job))]
+    marks = [supersede(row, at, value=None, actor=None, note=None, error=_UNREAD) for row in _read_unread(reader, job)]
+    return [Write(rows=[(WATCHED + keys.key_of(job), None)]), *wakes, *marks]
+
+
+def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
+    """Read the values that a job has not taken. One that has ended a `wait_any` or `wait_all` counts as read."""
+    inbox = Inbox(keys.key_of(job))
+    inbox.read(reader)
+    if not inbox.unused():
+        return []
+    noticed: set[str] = set()
+    for row in sorted(read_calls(reader, job), key=attrgetter("position")):
+        call = row.record
+        inbox.note_call(call)
+        if call.sources:
+            noticed.update(event_names(call.sources[index] for index in call.answer or ()))
+        elif call.kind == "wait" and call.answer:
+            noticed.discard(call.name)
+    seen = [inbox.next_value(name) for name in noticed]
+    return [row for row in inbox.unused() if row not in seen]
 
 
 def in_checking_order(topics: Iterable[bytes]) -> list[bytes]:

@@ -7,10 +7,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from journal._codec.keys import check_name, encode_key
 from journal._codec.payloads import TypeCodec, TypeMismatchError
+from journal._core.history import read_versions
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.model.states import supersede
@@ -23,8 +25,8 @@ from journal._core.jobs.running.recording import Update
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
-from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, WaitReason
-from journal._store import Reader, Receipt, Row, Write
+from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, RestoredRow, WaitReason
+from journal._store import Reader, Receipt, Row, Write, read_restored, scan_all
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
 from journal.errors import JobNotFoundError, WaitTimeoutError
@@ -35,6 +37,31 @@ FindJobs = Callable[[Sequence[JobName]], Steps[list[Row[JobRecord]]]]
 
 class _ValueArrived(BaseException):
     """Rejects the expiry of a wait, because a value was delivered just before."""
+
+
+class _Deadline(msgspec.Struct, frozen=True):
+    """Decides which values and finished jobs came in time for a wait, however late a worker looks at them.
+
+    Attributes:
+        passed_at: The wait's deadline, or `None` if that has not passed.
+        restore: The journal's last restore, if the deadline has passed.
+    """
+
+    passed_at: int | None = None
+    restore: RestoredRow | None = None
+
+    def is_met_by(self, row: Row[Any]) -> bool:
+        """Return whether a record was stored before the deadline, or between a restore and its confirmation."""
+        if self.passed_at is None or row.record.at < self.passed_at:
+            return True
+        mark = self.restore
+        if mark is None or row.position <= mark.head:
+            return False
+        return self.is_postponed() or row.position <= mark.confirmed_head or row.record.at < mark.confirmed_at
+
+    def is_postponed(self) -> bool:
+        """Return whether the wait must not time out yet, because a lost value may still be delivered again."""
+        return self.restore is not None and not self.restore.confirmed_at
 
 
 def _begin(
@@ -72,6 +99,25 @@ def _begin_new(execution: Execution, open_call: OpenCall, call: CallRecord) -> N
 
 def _is_due(execution: Execution, call: CallRecord) -> bool:
     return call.due_at is not None and call.due_at <= execution.ctx.now()
+
+
+def _read_deadline(execution: Execution, call: CallRecord) -> Steps[_Deadline]:
+    if call.due_at is None or not _is_due(execution, call):
+        return _Deadline()
+    passed_at, store = call.due_at, execution.ctx.store
+    if not 0 < (execution.history.record_of(call) or call).at < passed_at:
+        passed_at += 1  # With `timeout=0`, a value counts even if the clock has not moved since its delivery.
+    if store.is_remote and not store.is_restored:
+        return _Deadline(passed_at)
+    return _Deadline(passed_at, (yield Read(read_restored)))
+
+
+def _block_until_confirmed(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
+    if execution.history.record_of(call) is None:
+        yield from execution.recorder.record(call)
+    yield from block(
+        execution, open_call, Wait(reason="restored", name=call.name, topics=(keys.Topic.CONFIRMATION.value,))
+    )
 
 
 def _block(
@@ -146,14 +192,17 @@ def _take_value(
     while True:
         if inbox.next_value(call.name) is None:
             yield Read(partial(inbox.read, name=call.name))
-        if event := inbox.next_value(call.name):
+        deadline = yield from _read_deadline(execution, call)
+        if event := inbox.next_value(call.name, deadline.is_met_by):
             if (yield from _fits(execution, call, event, codec)):
                 yield from _take_turn(execution, open_call, event.record.at, event.position)
                 yield from execution.recorder.record(call, answer=(event.position,))
                 return (event.position,)
-        elif not _is_due(execution, call):
+        elif deadline.passed_at is None:
             yield from _block(execution, open_call, call, "event", topics=(topics.event_topic(call.name),))
-        elif (yield from _expire(execution, open_call, call)):
+        elif deadline.is_postponed():
+            yield from _block_until_confirmed(execution, open_call, call)
+        elif (yield from _expire(execution, open_call, call, deadline)):
             return ()
 
 
@@ -171,13 +220,14 @@ def _fits(execution: Execution, call: CallRecord, event: Row[MessageRecord], cod
     return False
 
 
-def _expire(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[bool]:
-    """Record the expiry of a wait, unless a value has arrived. A later value without an ID is then refused."""
+def _expire(execution: Execution, open_call: OpenCall, call: CallRecord, deadline: _Deadline) -> Steps[bool]:
+    """Record the expiry of a wait, unless a value has arrived in time. A later value without an ID is then refused."""
     yield from _take_turn(execution, open_call, call.due_at)
     used, now = execution.history.inbox.used(), execution.ctx.now()
 
     def expiry(reader: Reader) -> Write:
-        if topics.has_changed(reader, execution.key, [topics.event_topic(call.name)], used):
+        values = scan_all(reader, keys.events_prefix(execution.key, call.name))
+        if any(row.position not in used and deadline.is_met_by(row) for row in values):
             raise _ValueArrived
         (first,) = reader.get([keys.event_key(execution.key, call.name, None)])
         if first is None:
@@ -284,16 +334,20 @@ def _gather(
 ) -> Steps[set[bytes]]:
     """Wait for sources, record the answer, and return the topics in it."""
     while True:
-        is_due = _is_due(execution, call)
-        read = Read(partial(topics.read_ready, inbox=execution.history.inbox, topics=wanted))
+        deadline = yield from _read_deadline(execution, call)
+        read = Read(partial(_read_in_time, execution.history.inbox, wanted, deadline))
         ready = yield read
         if not needs_all and topics.event_names(ready) and len(wanted) > 1:
             ready = yield read  # Each event is read separately, so an earlier source may have been missed.
         missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
-        if is_due or not missing or (ready and not needs_all):
+        if not missing or (ready and not needs_all):
             break
         reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "event"
-        if needs_all:
+        if deadline.is_postponed():
+            yield from _block_until_confirmed(execution, open_call, call)
+        elif deadline.passed_at is not None:
+            break
+        elif needs_all:
             first = topics.in_checking_order(missing)[0]
             yield from _block(execution, open_call, call, reason, topics=(first,), gather=call.key)
         else:
@@ -312,6 +366,20 @@ def _gather(
         call, answer=tuple(index for index, topic in enumerate(wanted) if topic in answer)
     )
     return answer
+
+
+def _read_in_time(
+    inbox: topics.Inbox, wanted: tuple[bytes, ...], deadline: _Deadline, reader: Reader
+) -> dict[bytes, Row[Any]]:
+    """Read the sources that were ready before the deadline. A job can get more records after it has finished."""
+    ready = {}
+    for topic, row in topics.read_ready(reader, inbox, wanted).items():
+        versions = [row]
+        if isinstance(row.record, JobRecord) and not deadline.is_met_by(row):
+            versions = [each for each in read_versions(reader, row) if each.record.status in FINISHED]
+        if any(map(deadline.is_met_by, versions)):
+            ready[topic] = row
+    return ready
 
 
 def _record_sources(
