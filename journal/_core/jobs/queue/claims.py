@@ -278,7 +278,7 @@ class Queue:
 
     def needs_intake(self) -> bool:
         """Return whether `admit` has anything to do."""
-        self._read_submitted(position=1)
+        self._read_submitted(1)
         return bool(self.unadmitted)
 
     def admit(self) -> Steps[list[Row[Any]]]:
@@ -295,6 +295,7 @@ class Queue:
         return progress.changed
 
     def _read_submitted(self, position: int) -> None:
+        """Note the streams that this process has appended to. `position` is as in `unadmitted`."""
         streams = set()
         while self._submitted:
             streams.add(self._submitted.popleft())
@@ -390,7 +391,7 @@ class Queue:
         `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
         `has_suspect` is whether one of those is a job whose process has died twice.
         """
-        self._read_submitted(position=0)  # If these held up the claims too, a loop that submits would stop all jobs.
+        self._read_submitted(0)  # If these held up the claims too, a loop that submits would stop all jobs.
         outcome = Round()
         excluded = {LaneKind.SUSPECT} if has_suspect else set()
         if self._is_isolating:
