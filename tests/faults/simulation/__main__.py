@@ -1,8 +1,10 @@
-"""Run simulations until one fails, or print the trace of one seed."""
+"""Run the simulations of many seeds, or show what happens in one."""
 
 import argparse
+import sys
 import time
 
+from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 
@@ -12,11 +14,18 @@ WORKLOADS = {workload.name: workload for workload in (EffectSimulation, JobSimul
 def main() -> None:
     """Run the command."""
     parser = argparse.ArgumentParser(prog="python -m tests.faults.simulation", description=__doc__)
-    parser.add_argument("workload", choices=WORKLOADS)
-    parser.add_argument("--seed", type=int, help="print the trace of this seed")
+    parser.add_argument("workload", choices=[*WORKLOADS, "composition"])
+    parser.add_argument("--seed", type=int, help="print the trace of this seed, or its reduced application")
     parser.add_argument("--first", type=int, default=0, help="the first seed to try")
-    parser.add_argument("--seconds", type=float, default=60, help="the CPU time to spend")
+    parser.add_argument("--seconds", type=float, default=60, help="the CPU time to spend on effects or jobs")
+    parser.add_argument("--count", type=int, default=1_000, help="the number of seeds to try for composition")
     options = parser.parse_args()
+    if options.workload == "composition":
+        if options.seed is None:
+            sys.exit(not campaign.run(options.first, options.count))
+        report = campaign.report(options.seed)
+        print(report or "no violations")
+        sys.exit(report is not None)
     workload = WORKLOADS[options.workload]
 
     if options.seed is not None:

@@ -1,11 +1,13 @@
 """The invariants hold in the simulation, and seeded bugs violate them."""
 
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
 from journal._core.effects import ledger
+from journal._core.jobs.limits.limits import LimitState
 from tests.faults.simulation.bugs import EFFECT_BUGS, JOB_BUGS, Bug
+from tests.faults.simulation.composition import campaign
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
 from tests.faults.simulation.scheduler import ViolationError
@@ -15,6 +17,7 @@ WORKLOADS: Final = {EffectSimulation: EFFECT_BUGS, JobSimulation: JOB_BUGS}
 SEEDS: Final = {EffectSimulation: 200, JobSimulation: 120}
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
+APPLICATIONS: Final = 140
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
@@ -47,3 +50,24 @@ def test_same_seed_gives_same_trace(workload: type[Simulation]) -> None:
 
         assert first.run() == second.run()
         assert first.trace == second.trace
+
+
+@pytest.mark.parametrize("block", range(BLOCKS))
+def test_generated_applications_break_no_rule(block: int) -> None:
+    for seed in range(block, APPLICATIONS, BLOCKS):
+        if report := campaign.report(seed):
+            pytest.fail(report, pytrace=False)
+
+
+@pytest.mark.slow(nightly=True)
+def test_failure_is_reduced_to_a_test_that_fails_until_the_bug_is_fixed(monkeypatch: pytest.MonkeyPatch) -> None:
+    names: dict[str, Any] = {}
+    with monkeypatch.context() as patch:
+        patch.setattr(LimitState, "room", lambda *_: 1)
+        exec(next(filter(None, map(campaign.report, range(APPLICATIONS)))), names)
+        (test,) = (value for name, value in names.items() if name.startswith("test_"))
+
+        with pytest.raises(ViolationError, match="is kept"):
+            test()
+
+    test()
