@@ -20,7 +20,7 @@ def _ignore_the_answer(real: Any, *arguments: Any) -> Any:
 
 
 def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
-    return real(*arguments, **options | {"ordered_by": None})
+    return real(*arguments, **options | {"ordered_by": None, "debounce": None})
 
 
 BUGS: Final = {

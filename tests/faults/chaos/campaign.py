@@ -139,6 +139,7 @@ class Campaign:
         """Promote a standby that lacks the last seconds, and then follow the operator's guide."""
         with self.client.lock:
             safe = {job.id for job in self.client.jobs.values() if job.status is not None}
+            self.client.hand_over("slow_handover")
         with contextlib.ExitStack() as stack:
             with self.faults.during(LOSSY):
                 server.detach_standby()
@@ -181,10 +182,10 @@ class Campaign:
         app = self.client.app
         found = [f"{job.id} did not finish" for job in self.client.unfinished()]
         for info in app.jobs():
-            is_late_tick = info.handler == "tick" and info.id not in self.client.jobs
+            is_late_tick = info.handler == "sweep" or (info.handler == "tick" and info.id not in self.client.jobs)
             if info.status == "parked":
                 found.append(f"{info.id} needed an operator without cause: {info}")
-            elif info.status not in ("completed", "cancelled") and not is_late_tick:
+            elif info.status not in ("completed", "failed", "cancelled") and not is_late_tick:
                 found.append(f"{info.id} is still {info.status}: {info}")
         found += [f"verify found {finding}" for finding in app.journal.verify()]
         if not self._is_lossy and app.journal.restored() is not None:
@@ -203,6 +204,9 @@ class Campaign:
             "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
             "still stored": sum(1 for _ in self.client.app.jobs()),
             "faults": f"{len(self.faults)}: {dict(Counter(fault.kind for fault in self.faults))}",
+            "releases": self.faults.release() + 1,
+            "pauses": dict(Counter(pause.kind for pause in self.client.pauses)),
+            "sweeps": sum(key.endswith("/end") for key in deliveries),
             "effects": len(deliveries),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),

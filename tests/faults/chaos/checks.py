@@ -10,6 +10,10 @@ from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Entry
 
 TOLERANCE_SECONDS = 0.001  # for rounding
+JITTER_SECONDS = 1
+"""How long a busy machine may take to send a request that it has decided to send."""
+STALL_SECONDS = 120
+"""No series of faults holds up a schedule for this long."""
 
 
 class Checks:
@@ -19,7 +23,9 @@ class Checks:
         self._faults = faults
         self._attempts: dict[str, list[Entry]] = defaultdict(list)
         self.deliveries: dict[str, list[Entry]] = defaultdict(list)
+        self._lines: dict[tuple[str, str], list[Entry]] = defaultdict(list)
         for entry in entries:
+            self._lines[entry.request.action, entry.request.text].append(entry)
             self._attempts[entry.request.key.partition("/")[0]].append(entry)
             if entry.receipt is not None:
                 self.deliveries[entry.request.key].append(entry)
@@ -28,11 +34,17 @@ class Checks:
         yield from self._duplicates()
         for job in self._client.jobs.values():
             yield from self._results(job)
+            yield from self._endings(job)
             yield from self._times(job)
         yield from self._order()
-        yield from self._rate()
-        for action, bound in service.CONCURRENCY.items():
-            yield from self._concurrency(action, bound)
+        yield from self._sweeps()
+        yield from self._pauses()
+        yield from self._retry_after()
+        for (action, _), entries in self._lines.items():
+            if action in service.RATES:
+                yield from self._rate(action, entries)
+            if action in service.CONCURRENCY:
+                yield from self._concurrency(action, entries)
         for info in self._client.parked_without_cause.values():
             yield f"{info.id} needed an operator without cause: {info.reason}, {info.error}"
 
@@ -46,9 +58,7 @@ class Checks:
     def _results(self, job: Expectation) -> Iterator[str]:
         if job.status is None:
             return
-        if job.status == "cancelled" and job.handler != "subscription":
-            yield f"{job.id} was cancelled without a request"
-        for key, text in job.texts.items():
+        for key, text in (dict.fromkeys(job.receipts) | job.texts).items():
             entries = self.deliveries.get(key)
             if not entries:
                 yield f"{key} was lost"
@@ -60,11 +70,21 @@ class Checks:
         if job.handler == "order" and len(tokens) > 1 and not job.is_rewound:
             yield f"{job.id} acted on several results of one step: {tokens}"
 
+    def _endings(self, job: Expectation) -> Iterator[str]:
+        if job.status not in (None, "expired", *job.endings):
+            yield f"{job.id} is {job.status} instead of {job.endings}"
+        if job.status is None or job.is_rewound:  # A rewound job can be cancelled before it has found its effects.
+            return
+        if job.handler == "edit" and job.status == "cancelled" and self._attempts[job.id]:
+            yield f"{job.id} was superseded after it had started"
+        if (f"{job.id}/book" in self.deliveries) != (f"{job.id}/undo" in self.deliveries):
+            yield f"{job.id} did not undo exactly what it did"
+
     def _times(self, job: Expectation) -> Iterator[str]:
         for entry in self._attempts[job.id]:
             if entry.request.started_at < job.not_before - TOLERANCE_SECONDS:
                 yield f"{entry.request.key} started before its job was due"
-            if entry.request.started_at > job.cancelled_at:
+            if entry.request.started_at > job.cancelled_at and not entry.request.key.endswith("/undo"):
                 yield f"{entry.request.key} started after its job was cancelled"
         charges, mails = self.deliveries.get(f"{job.id}/charge"), self.deliveries.get(f"{job.id}/mail")
         if charges and mails and mails[0].request.started_at < charges[0].arrived_at + service.SLEEP:
@@ -83,25 +103,68 @@ class Checks:
             if not done or done[0].arrived_at > self._attempts[job.id][0].arrived_at:
                 yield f"{job.id} overtook {earlier.id}"
 
-    def _rate(self) -> Iterator[str]:
-        count, period = service.SHIP_RATE
-        starts = sorted(entry.request.started_at for entry in self._entries if entry.request.action == "ship")
-        for first, last in zip(starts, starts[count:], strict=False):
-            if last - first < period - TOLERANCE_SECONDS and not self._faults.lost_history(first, last):
-                yield f"the rate of ship was exceeded from {first} to {last}"
+    def _sweeps(self) -> Iterator[str]:
+        """Check that each job of the schedule with `overlap=False` starts after the previous one's last effect."""
+        names = [name for name in self._attempts if name.startswith("sweep-")]
+        starts = sorted((self._attempts[name][0].arrived_at, name) for name in names)
+        for (start, earlier), (next_start, later) in itertools.pairwise(starts):
+            ends = self.deliveries.get(f"{earlier}/end")
+            if (not ends or ends[0].arrived_at > next_start) and not self._faults.lost_history(start, next_start):
+                yield f"{later} overlapped {earlier}"
+        times = [start for start, _ in starts] + [entry.arrived_at for entry in self._entries[-1:]]
+        for start, next_start in itertools.pairwise(times):
+            if next_start - start > STALL_SECONDS:
+                yield f"no sweep started from {start} to {next_start}"
 
-    def _concurrency(self, action: str, bound: int) -> Iterator[str]:
-        """Count a call only while its worker cannot be dead or silent, because it would then hold no slot."""
-        changes = []
+    def _pauses(self) -> Iterator[str]:
+        for pause in self._client.pauses:
+            for entry in self._lines.get((pause.kind, ""), []):
+                at = entry.request.started_at
+                if pause.started_at < at < pause.ended_at and not self._faults.lost_history(pause.started_at, at):
+                    yield f"{entry.request.key} started during a pause"
+
+    def _retry_after(self) -> Iterator[str]:
+        """Check that a throttled call waits, unless a fault lost the answer or `resume` may have ended the delay."""
+        throttled: dict[str, Entry] = {}
+        pausable = ("ship", "stamp", "issue")  # The last two share a limit.
         for entry in self._entries:
             request = entry.request
+            earlier = throttled.pop(request.key, None)
+            if entry.outcome == "throttled" and request.action not in pausable:
+                throttled[request.key] = entry
+            if earlier is None or self._faults.between(
+                earlier.request.started_at, entry.arrived_at, earlier.request.pid
+            ):
+                continue
+            if entry.arrived_at < earlier.answered_at + service.RETRY_AFTER:
+                yield f"{request.key} did not wait after it was throttled"
+
+    def _rate(self, action: str, entries: list[Entry]) -> Iterator[str]:
+        """Check the recorded starts exactly, and the arrivals at the provider apart from jitter."""
+        count, period = service.RATES[action]
+        starts = sorted(entry.request.started_at for entry in entries)
+        arrivals = sorted(entry.arrived_at for entry in entries if not self._was_suspended(entry))
+        for name, times, tolerance in ("starts", starts, TOLERANCE_SECONDS), ("arrivals", arrivals, JITTER_SECONDS):
+            for first, last in zip(times, times[count:], strict=False):
+                if last - first < period - tolerance and not self._faults.lost_history(first, last):
+                    yield f"the rate of {action} was exceeded by the {name} from {first} to {last}"
+
+    def _was_suspended(self, entry: Entry) -> bool:
+        faults = self._faults.between(entry.request.started_at, entry.arrived_at, entry.request.pid)
+        return any(fault.kind == "SIGSTOP" for fault in faults)
+
+    def _concurrency(self, action: str, entries: list[Entry]) -> Iterator[str]:
+        """Count a call only while its worker cannot be dead or silent, because it would then hold no slot."""
+        changes = []
+        for entry in entries:
+            request = entry.request
             end = min(entry.answered_at, request.started_at + service.SILENCE)
-            if request.action != action or end <= entry.arrived_at:
+            if end <= entry.arrived_at:
                 continue
             if not self._faults.between(request.started_at - service.SILENCE, end, request.pid):
                 changes += [(entry.arrived_at, 1), (end, -1)]
         running = 0
         for at, change in sorted(changes):
             running += change
-            if running > bound:
+            if running > service.CONCURRENCY[action]:
                 yield f"the concurrency of {action} was exceeded at {at}"

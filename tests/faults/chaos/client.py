@@ -26,7 +26,7 @@ from journal import (
 )
 from journal.admin import Admin
 from tests.faults.chaos import service
-from tests.faults.chaos.faults import Faults
+from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
 from tests.faults.crash.support.lines import read_lines
@@ -47,7 +47,8 @@ class Expectation:
     Attributes:
         texts: The key of each effect that the job must perform, with its text if the client knows that.
         not_before: The end of the job's delay.
-        status: "completed" or "cancelled", or "expired" if the job was deleted before the client saw how it ended.
+        endings: The statuses with which the job may end.
+        status: The final status, or "expired" if the job was deleted before the client saw how it ended.
         is_rewound: Whether an asynchronous failover may have lost some of the job's records.
     """
 
@@ -56,6 +57,7 @@ class Expectation:
     texts: dict[str, str | None]
     not_before: float = 0
     cancelled_at: float = math.inf
+    endings: tuple[str, ...] = ("completed",)
     status: str | None = None
     receipts: dict[str, str] = field(default_factory=dict)
     is_rewound: bool = False
@@ -79,6 +81,7 @@ class Client:
     Attributes:
         jobs: By ID, in the order of submission.
         interventions: For each effect that the operator had to resolve, the reason why its outcome was unknown.
+        pauses: When each handler or effect, whose name is the `kind`, was certainly paused.
         parked_without_cause: Jobs that were parked for a reason that no fault can justify.
     """
 
@@ -86,6 +89,7 @@ class Client:
         self.jobs: dict[str, Expectation] = {}
         self.interventions: list[tuple[str, str]] = []
         self.parked_without_cause: dict[str, JobInfo] = {}
+        self.pauses: list[Fault] = []
         self.lock = threading.Lock()
         self.is_submitting = True
         self._site, self._provider, self._faults, self._rng = site, provider, faults, rng
@@ -115,13 +119,14 @@ class Client:
             return
         if not self._deck:
             self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
-            self._deck += [self._shipment, self._subscription, self._repetition]
+            self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
+            self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self.hand_over]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(SUBMIT_SECONDS, 0, self._submit_next)
 
-    def _submit(self, handler: str, keys: list[str], delay: float = 0) -> Expectation:
-        name = f"{handler}-{next(self._numbers)}"
+    def _submit(self, handler: str, keys: list[str], delay: float = 0, name: str = "") -> Expectation:
+        name = name or f"{handler}-{next(self._numbers)}"
         texts: dict[str, str | None] = {f"{name}/{key}": None for key in keys}
         job = self.jobs[name] = Expectation(handler, name, texts, time.time() + delay)
         self._request(job, partial(self._service.handlers[handler].submit, name, id=name, delay=delay or None))
@@ -167,18 +172,52 @@ class Client:
         self._submit("shipment", [*parcels, "charge"])
 
     def _subscription(self) -> None:
-        job = self._submit("subscription", [])
+        self._cancel_soon(self._submit("subscription", []))
+
+    def _trip(self) -> None:
+        self._cancel_soon(self._submit("trip", []))
+
+    def _cancel_soon(self, job: Expectation) -> None:
+        job.endings = ("cancelled",)
 
         def cancel() -> None:
             with contextlib.suppress(JobNotFoundError):  # An earlier try succeeded, and the job has expired.
-                self._handle(job).cancel("no longer wanted")
+                self._handle(job).cancel("no longer wanted", children=True)
             job.cancelled_at = time.time()
 
         self._agenda.enter(self._rng.uniform(0, 1.5), 0, self._request, (job, cancel))
 
+    def _trial(self) -> None:
+        self._submit("trial", ["charge"]).endings = ("failed",)
+
+    def _signup(self) -> None:
+        self._submit("signup", ["deposit", "fee"])
+
+    def _webhooks(self) -> None:
+        for _ in range(5):
+            self._submit("webhook", ["render", "hook"])
+
+    def _invoices(self) -> None:
+        for _ in range(2):
+            self._submit("invoice", ["stamp", "issue"])
+
+    def _edits(self) -> None:
+        page = f"edit-{next(self._numbers)}"
+        for version in range(2):
+            self._submit("edit", [], name=f"{page}.{version}").endings = ("completed", "cancelled")
+        self._submit("edit", ["charge"], name=f"{page}.last")
+
+    def hand_over(self, handler: str = "handover") -> None:
+        """Expect a child and a message that only their sender can restore after a failover. Hold `lock`."""
+        name = f"{handler}-{next(self._numbers)}"
+        inbox = self._submit("inbox", [], name=f"{name}.inbox")
+        inbox.texts[f"{inbox.id}/charge"] = name
+        self._submit(handler, [], name=name)
+        self.jobs[f"{name}.errand"] = Expectation("errand", f"{name}.errand", {f"{name}.errand/charge": None})
+
     def _repetition(self) -> None:
         """Submit an earlier job again. It may have expired by now."""
-        if earlier := [job for job in self.jobs.values() if job.handler != "tick"]:
+        if earlier := [job for job in self.jobs.values() if job.handler not in ("tick", "errand")]:
             job = self._rng.choice(earlier)
             patiently(partial(self._service.handlers[job.handler].submit, job.id, id=job.id))
 
@@ -204,10 +243,26 @@ class Client:
             if error.reason == "expired":
                 job.status = "expired"
             return
-        if info.status in ("completed", "cancelled"):
+        if info.status in ("completed", "failed", "cancelled"):
             job.status, job.receipts = info.status, info.result or {}
 
     # The operator
+
+    def _pause(self) -> None:
+        if self.pauses and self.pauses[-1].ended_at == math.inf:
+            return
+        kind, name = self._rng.choice(service.PAUSABLE)
+        patiently(partial(self._admin.pause, kind, name, actor="operator", reason="an incident"))
+        self.pauses.append(pause := Fault(name, None, time.time()))
+
+        def resume() -> None:
+            pause.ended_at = time.time()
+            self._resume(kind, name)
+
+        self._agenda.enter(self._rng.uniform(0, 2), 0, resume)
+
+    def _resume(self, kind: Any, name: str) -> None:
+        patiently(partial(self._admin.resume, kind, name, actor="operator", reason="it is over"))
 
     def _attend_to(self, info: JobInfo) -> None:
         """Resolve an effect from the provider's record, but only if no process can still report its outcome."""
@@ -249,6 +304,8 @@ class Client:
     def repeat_requests(self, safe: set[str]) -> None:
         """After a failover, repeat all that was asked for the jobs whose IDs are not in `safe`. Hold `lock`."""
         self._expect_ticks()
+        for kind, name in service.PAUSABLE:
+            self._resume(kind, name)
         for job in self.jobs.values():
             if job.id not in safe:
                 job.status, job.is_rewound = None, True

@@ -46,6 +46,10 @@ class Faults(list[Fault]):
     def lost_history(self, start: float, end: float) -> bool:
         return any(fault.kind == LOSSY for fault in self.between(start, end))
 
+    def release(self) -> int:
+        """Return the release for a new worker. Deployments grow rarer, so that a run of any length has several."""
+        return sum(fault.kind in ("SIGKILL", "SIGTERM") for fault in self).bit_length()
+
     def exit_of(self, pid: int) -> Fault | None:
         return next((one for one in self if one.pid == pid and one.kind in ("SIGKILL", "SIGTERM")), None)
 
@@ -147,7 +151,7 @@ class Worker:
         # On the same host, the new process can see that the old one is dead. Other hosts only notice its silence.
         if not self._host or self._rng.random() < 0.5:
             self._host = f"host-{self._rng.getrandbits(32):x}"
-        self._process = self._processes.start(work, self._site, self._host, self._bug)
+        self._process = self._processes.start(work, self._site, self._host, self._faults.release(), self._bug)
         self._process.receive()
 
     def _replace(self) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from unittest import mock
 
-from journal import App, JobInfo, NotPerformed, Retry, RetryAfter, current_attempt
+from journal import App, Cancelled, JobCancelledError, JobInfo, NotPerformed, Retry, RetryAfter, current_attempt
 from journal._runtime.handle import import_postgres
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.provider import Request, ask
@@ -29,11 +29,13 @@ GRACE: Final = 1
 RETENTION: Final = 5
 SLEEP: Final = 0.5
 APPROVAL_TIMEOUT: Final = 1
+RETRY_AFTER: Final = 1
 
 RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
-SHIP_RATE: Final = (4, 2)
-CONCURRENCY: Final = {"pack": 2, "ship": 1}
-"""The bounds on the calls of two effects. That of `pack` follows from the limit of its handler."""
+RATES: Final = {"ship": (4, 2), "hook": (2, 2)}
+CONCURRENCY: Final = {"pack": 2, "ship": 1, "render": 1, "stamp": 1}
+"""The bounds on an effect's calls with the same text. Those of `pack` and `render` follow from their handlers."""
+PAUSABLE: Final = (("effect", "ship"), ("effect", "stamp"), ("handler", "booking"), ("handler", "sweep"))
 PARCELS: Final = 4
 MESSAGES: Final = 3
 INSTALMENTS: Final = 5
@@ -73,7 +75,7 @@ def send(port: int, action: str, key: str, text: str, *, is_idempotent: bool = F
     times = (not_after - RUN_TIMEOUT, expires_at)
     reply = ask(port, Request(action, attempt.idempotency_key, os.getpid(), key, text, *times, is_idempotent))
     if reply.outcome == "throttled":
-        raise RetryAfter(1)
+        raise RetryAfter(RETRY_AFTER)
     if reply.outcome in ("refused", "too late"):
         raise NotPerformed(reply.outcome)
     if reply.outcome != "answered":
@@ -99,8 +101,10 @@ def fail_sometimes() -> None:
 class Service:
     """Each job's operation is its own ID, and the key of each of its effects starts with that ID."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, release: int = 0) -> None:
+        self.handlers: dict[str, Any] = {}
         self._port = site.provider_port
+        self._release = release
         self.app = App(
             site.location,
             grace=GRACE,
@@ -109,9 +113,22 @@ class Service:
             wait_timeout=3 if site.is_remote else 30,  # On LMDB, a worker must outwait a suspended writer to start.
             logger=FileLogger(site),
         )
+        self._charge = self._effect("charge", has_lookup=True)
         self._declare_handlers()
+        self._declare_limited_handlers()
+        self._declare_families()
+
+    def _handler(self, **options: Any) -> Callable[[Callable[..., Any]], Any]:
+        def declare(function: Callable[..., Any]) -> Any:
+            self.handlers[function.__name__] = self.app.handler(retry=RETRY, **options)(function)
+            return self.handlers[function.__name__]
+
+        return declare
 
     def _effect(self, name: str, *, has_lookup: bool = False, **options: Any) -> Callable[..., Receipts]:
+        if "once_per" not in options:
+            options["match"] = ["key"]  # After a failover, a step that was lost can give the call another text.
+
         @self.app.effect(name=name, retry=RETRY, **options)
         def effect(key: str, text: str = "") -> Receipts:
             return {key: send(self._port, name, key, text, is_idempotent="idempotent" in options)}
@@ -121,13 +138,10 @@ class Service:
         return effect
 
     def _declare_handlers(self) -> None:
-        app, port = self.app, self._port
+        app, port, charge = self.app, self._port, self._charge
         reserve = self._effect("reserve", idempotent=True)
-        charge = self._effect("charge", has_lookup=True)
         mail = self._effect("mail")
-        pack = self._effect("pack", idempotent=True)
-        carrier = app.limit("carrier", rate=SHIP_RATE, concurrency=CONCURRENCY["ship"])
-        ship = self._effect("ship", has_lookup=True, limit=carrier)
+        greetings = {f"greet-{n}": self._effect(f"greet-{n}", has_lookup=True) for n in range(self._release)}
 
         @app.step(retry=RETRY)
         def draw_token() -> str:
@@ -146,7 +160,7 @@ class Service:
         async def find_repayment(key: str) -> Receipts:
             return {key: await asyncio.to_thread(look_up, port)}
 
-        @app.handler(priority=lambda name: int(name[-1]) % 3, labels=lambda name: {"digit": name[-1]}, retry=RETRY)
+        @self._handler(priority=priority_of, labels=lambda name: {"digit": name[-1]})
         def order(name: str) -> Receipts:
             token = draw_token()
             receipts = reserve(f"{name}/reserve", token) | charge(f"{name}/charge", token)
@@ -154,32 +168,86 @@ class Service:
             fail_sometimes()
             return receipts | mail(f"{name}/mail", token)
 
-        @app.handler(retry=RETRY)
+        @self._handler()
         async def refund(name: str) -> Receipts:
             first, second = await asyncio.gather(restock(f"{name}/restock"), repay(f"{name}/goods"))
             await app.sleep_async("before-postage", SLEEP)
             return first | second | await repay(f"{name}/postage")
 
-        @app.handler(retry=RETRY)
+        @self._handler()
         def chat(name: str) -> Receipts:
             receipts: Receipts = {}
             for number in range(MESSAGES):
                 receipts |= charge(f"{name}/{number}", app.wait_for("message"))
             return receipts
 
-        @app.handler(retry=RETRY)
+        @self._handler()
         def expense(name: str) -> Receipts:
             return charge(f"{name}/charge", app.wait_for("approval", timeout=APPROVAL_TIMEOUT, default="expired"))
 
-        @app.handler(ordered_by=account_of, retry=RETRY)
+        @self._handler(ordered_by=account_of)
         def booking(name: str) -> Receipts:
             return charge(f"{name}/charge")
 
-        @app.handler(limit=app.limit("packers", concurrency=CONCURRENCY["pack"]), retry=RETRY)
+        @self._handler(ordered_by=lambda name: name.partition(".")[0], debounce=(0.5, 1))
+        def edit(name: str) -> Receipts:
+            return charge(f"{name}/charge")
+
+        @self._handler()
+        def signup(name: str) -> Receipts:
+            """Each release inserts an effect."""
+            receipts: Receipts = {}
+            for patch, greet in greetings.items():
+                if app.patched(patch):
+                    receipts |= greet(f"{name}/{patch}")
+            receipts |= charge(f"{name}/deposit")
+            app.sleep("trial", SLEEP)
+            return receipts | charge(f"{name}/fee")
+
+        @app.schedule(1, missed="all", retry=RETRY)
+        def tick(at: datetime) -> Receipts:
+            return charge(f"{tick_id(at)}/charge")
+
+        @app.schedule(2, overlap=False, retry=RETRY)
+        def sweep(at: datetime) -> None:
+            charge(f"sweep-{tick_id(at)}/begin")
+            app.sleep("sweeping", 1.5)
+            charge(f"sweep-{tick_id(at)}/end")
+
+        self.handlers["tick"] = tick
+
+    def _declare_limited_handlers(self) -> None:
+        app, port, charge = self.app, self._port, self._charge
+        pack = self._effect("pack", idempotent=True)
+        carrier = app.limit("carrier", rate=RATES["ship"], concurrency=CONCURRENCY["ship"])
+        ship = self._effect("ship", has_lookup=True, limit=carrier)
+        render = self._effect("render", idempotent=True)
+        endpoints = app.limit("endpoints", rate=RATES["hook"])
+        hook = self._effect("hook", has_lookup=True, limit=endpoints.by(lambda text: text))
+        office = app.limit("office", concurrency=CONCURRENCY["stamp"])
+        stamp = self._effect("stamp", idempotent=True, once_per=lambda key: key, limit=office)
+        tenants = app.limit("tenants", concurrency=CONCURRENCY["render"])
+        packers = app.limit("packers", concurrency=CONCURRENCY["pack"] - self._release % 2)
+
+        @app.effect(idempotent=True, limit=office, retry=RETRY)
+        def issue(name: str) -> Receipts:
+            key = f"{name}/issue"
+            return stamp(f"{name}/stamp") | {key: send(port, "issue", key, "", is_idempotent=True)}
+
+        @self._handler(priority=priority_of)
+        def invoice(name: str) -> Receipts:
+            return issue(name)
+
+        @self._handler(limit=tenants.by(account_of), priority=priority_of)
+        def webhook(name: str) -> Receipts:
+            account = str(account_of(name))
+            return render(f"{name}/render", account) | hook(f"{name}/hook", account)
+
+        @self._handler(limit=packers, priority=priority_of)
         def parcel(name: str) -> Receipts:
             return pack(f"{name}/pack") | ship(f"{name}/ship")
 
-        @app.handler(retry=RETRY)
+        @self._handler()
         def shipment(name: str) -> Receipts:
             children = parcel.submit_all((f"{name}/{number}",) * 2 for number in range(PARCELS))
             receipts: Receipts = {}
@@ -187,18 +255,61 @@ class Service:
                 receipts |= child.result()
             return receipts | charge(f"{name}/charge")
 
-        @app.handler(retry=RETRY)
+    def _declare_families(self) -> None:
+        app, charge = self.app, self._charge
+
+        @self._handler()
         def subscription(name: str) -> None:
             for number in range(INSTALMENTS):
                 charge(f"{name}/{number}")
             app.wait_for("nothing")  # Only a cancellation ends the job.
 
-        @app.schedule(1, missed="all", retry=RETRY)
-        def tick(at: datetime) -> Receipts:
-            return charge(f"{tick_id(at)}/charge")
+        @self._handler(on_cancel="raise")
+        def trip(name: str) -> None:
+            booked: Receipts = {}
+            try:
+                subscription.submit(f"{name}/insurance", id=f"{name}/insurance")
+                booked = charge(f"{name}/book")
+                app.wait_for("nothing")
+            except Cancelled:
+                if booked:
+                    charge(f"{name}/undo")
+                raise
 
-        handlers: list[Any] = [order, refund, chat, expense, booking, shipment, subscription, tick]
-        self.handlers = {handler.name: handler for handler in handlers}
+        @self._handler(permanent=JobCancelledError)
+        def trial(name: str) -> None:
+            """Cancel a child at its deadline, and fail."""
+            child = subscription.submit(f"{name}/plan", id=f"{name}/plan")
+            if app.wait_any("deadline", [child], timeout=SLEEP) is None:
+                child.cancel("too late", children=True)
+            charge(f"{name}/charge")
+            child.result()
+
+        @self._handler()
+        def inbox(name: str) -> Receipts:
+            return charge(f"{name}/charge", app.wait_for("note"))
+
+        @self._handler()
+        def errand(name: str) -> Receipts:
+            return charge(f"{name}/charge")
+
+        @self._handler()
+        def handover(name: str) -> None:
+            """Submit a child and send a message, and wait for neither."""
+            errand.submit(f"{name}.errand", id=f"{name}.errand")
+            inbox.job(f"{name}.inbox").deliver("note", name)
+
+        @self._handler()
+        def slow_handover(name: str) -> None:
+            """Do the same, but stay in memory for long enough to outlast a failover."""
+            time.sleep(1)
+            errand.submit(f"{name}.errand", id=f"{name}.errand")
+            inbox.job(f"{name}.inbox").deliver("note", name)
+            time.sleep(5)
+
+
+def priority_of(name: str) -> int:
+    return int(name[-1]) % 3
 
 
 def account_of(name: str) -> int:
@@ -209,7 +320,7 @@ def tick_id(at: datetime) -> str:
     return at.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def work(site: Site, host: str, bug: str | None) -> None:
+def work(site: Site, host: str, release: int, bug: str | None) -> None:
     """Run a worker until SIGTERM."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     send_to_parent("started")
@@ -218,7 +329,7 @@ def work(site: Site, host: str, bug: str | None) -> None:
     if site.is_remote:
         mock.patch.object(socket, "gethostname", return_value=host).start()
         import_postgres("owners").HEARTBEAT_SECONDS = SILENCE / 4
-    app = Service(site).app
+    app = Service(site, release).app
     app.around_job(partial(note_owner, site, app, set()))
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         signal.sigwait([signal.SIGTERM])
