@@ -9,7 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.faults.chaos.campaign import Campaign
+from tests.faults.chaos.campaign import LOAD, Campaign
 from tests.faults.crash.support.processes import ForkServer
 from tests.support.postgres import cluster_root
 
@@ -19,6 +19,7 @@ def main() -> int:
     parser.add_argument("store", choices=["lmdb", "postgres"])
     parser.add_argument("--seconds", type=float, default=600)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--load", type=float, default=LOAD, help="actions of the client per second")
     parser.add_argument("--asynchronous-failover", action="store_true", help="let each failover lose commits")
     parser.add_argument("--directory", help="empty directory in which to keep the logs and the provider's record")
     options = parser.parse_args()
@@ -29,7 +30,9 @@ def main() -> int:
         directory = Path(options.directory or stack.enter_context(tempfile.TemporaryDirectory()))
         processes = stack.enter_context(ForkServer())
         stack.enter_context(cluster_root())
-        with Campaign(processes, directory, options.store, options.seed, asynchronous_failover=is_lossy) as campaign:
+        with Campaign(
+            processes, directory, options.store, options.seed, asynchronous_failover=is_lossy, load=options.load
+        ) as campaign:
             campaign.inject_faults(options.seconds)
             violations = campaign.finish()
             print(campaign.summary())

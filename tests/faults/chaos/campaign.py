@@ -25,6 +25,8 @@ from tests.faults.crash.support.lines import read_lines
 from tests.faults.crash.support.processes import Processes
 from tests.support.threads import BackgroundCall
 
+LOAD: Final = 2.5
+"""The client's actions per second. Most submit one job or a few."""
 WORKER_PAUSE_SECONDS_MAX: Final = 8
 SERVER_PAUSE_SECONDS_MAX: Final = 40
 SETTLE_SECONDS: Final = 60
@@ -47,7 +49,7 @@ class Campaign:
         *,
         asynchronous_failover: bool = False,
         workers: int = 3,
-        has_load: bool = True,
+        load: float = LOAD,
         bug: str | None = None,
     ) -> None:
         self.faults = Faults()
@@ -67,7 +69,7 @@ class Campaign:
                 self._server.start()
             site = Site(str(directory / "journal"), self._provider.port, directory)
             own_site = site._replace(location=self._server.connect()[1]) if self._server else site
-            self.client = Client(own_site, self._provider, self.faults, self._new_rng(), has_load=has_load)
+            self.client = Client(own_site, self._provider, self.faults, self._new_rng(), load)
             stack.callback(self.client.app.close)
             self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
             self._load = BackgroundCall(self._run_client)

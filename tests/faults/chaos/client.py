@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from journal import (
     Accepted,
@@ -34,7 +34,6 @@ from tests.support.threads import TIMEOUT_SECONDS
 
 T = TypeVar("T")
 
-SUBMIT_SECONDS: Final = 0.4
 POLL_SECONDS: Final = 1
 REPORT_SECONDS: Final = 5
 """How long a worker without faults may take to record an outcome that it knows. A later kill is no excuse."""
@@ -85,7 +84,7 @@ class Client:
         parked_without_cause: Jobs that were parked for a reason that no fault can justify.
     """
 
-    def __init__(self, site: Site, provider: Provider, faults: Faults, rng: random.Random, *, has_load: bool) -> None:
+    def __init__(self, site: Site, provider: Provider, faults: Faults, rng: random.Random, load: float) -> None:
         self.jobs: dict[str, Expectation] = {}
         self.interventions: list[tuple[str, str]] = []
         self.parked_without_cause: dict[str, JobInfo] = {}
@@ -102,7 +101,8 @@ class Client:
         self._agenda = sched.scheduler()
         self._deck: list[Callable[[], None]] = []
         self._agenda.enter(0, 0, self._poll)
-        if has_load:
+        self._load = load
+        if load:
             self._agenda.enter(0, 0, self._submit_next)
 
     def run_due(self) -> None:
@@ -123,7 +123,7 @@ class Client:
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self.hand_over]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
-        self._agenda.enter(SUBMIT_SECONDS, 0, self._submit_next)
+        self._agenda.enter(1 / self._load, 0, self._submit_next)
 
     def _submit(self, handler: str, keys: list[str], delay: float = 0, name: str = "") -> Expectation:
         name = name or f"{handler}-{next(self._numbers)}"
@@ -261,7 +261,7 @@ class Client:
 
         self._agenda.enter(self._rng.uniform(0, 2), 0, resume)
 
-    def _resume(self, kind: Any, name: str) -> None:
+    def _resume(self, kind: Literal["handler", "effect"], name: str) -> None:
         patiently(partial(self._admin.resume, kind, name, actor="operator", reason="it is over"))
 
     def _attend_to(self, info: JobInfo) -> None:

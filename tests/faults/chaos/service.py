@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 from unittest import mock
 
 from journal import App, Cancelled, JobCancelledError, JobInfo, NotPerformed, Retry, RetryAfter, current_attempt
@@ -35,7 +35,12 @@ RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
 RATES: Final = {"ship": (4, 2), "hook": (2, 2)}
 CONCURRENCY: Final = {"pack": 2, "ship": 1, "render": 1, "stamp": 1}
 """The bounds on an effect's calls with the same text. Those of `pack` and `render` follow from their handlers."""
-PAUSABLE: Final = (("effect", "ship"), ("effect", "stamp"), ("handler", "booking"), ("handler", "sweep"))
+PAUSABLE: Final[tuple[tuple[Literal["handler", "effect"], str], ...]] = (
+    ("effect", "ship"),
+    ("effect", "stamp"),
+    ("handler", "booking"),
+    ("handler", "sweep"),
+)
 PARCELS: Final = 4
 MESSAGES: Final = 3
 INSTALMENTS: Final = 5

@@ -26,7 +26,7 @@ def test_jobs_survive_chaos_on_postgres(processes: Processes, tmp_path: Path) ->
 
 
 def test_four_workers_that_are_killed_at_random_create_one_job_per_tick(processes: Processes, tmp_path: Path) -> None:
-    with Campaign(processes, tmp_path, "lmdb", seed=1, workers=4, has_load=False) as campaign:
+    with Campaign(processes, tmp_path, "lmdb", seed=1, workers=4, load=0) as campaign:
         campaign.inject_faults(5, [[worker.kill] for worker in campaign.workers])
         eventually(lambda: len(campaign.client.jobs) >= 4)
         assert campaign.finish() == []
