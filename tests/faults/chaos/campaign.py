@@ -141,7 +141,7 @@ class Campaign:
         """Promote a standby that lacks the last seconds, and then follow the operator's guide."""
         with self.client.lock:
             safe = {job.id for job in self.client.jobs.values() if job.status is not None}
-            self.client.hand_over("slow_handover")
+            self.client.start_slow_handover()
         with contextlib.ExitStack() as stack:
             with self.faults.during(LOSSY):
                 server.detach_standby()

@@ -120,7 +120,7 @@ class Client:
         if not self._deck:
             self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
             self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
-            self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self.hand_over]
+            self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -207,8 +207,17 @@ class Client:
             self._submit("edit", [], name=f"{page}.{version}").endings = ("completed", "cancelled")
         self._submit("edit", ["charge"], name=f"{page}.last")
 
-    def hand_over(self, handler: str = "handover") -> None:
-        """Expect a child and a message that only their sender can restore after a failover. Hold `lock`."""
+    def start_slow_handover(self) -> None:
+        """Submit a job that is to run through a failover, and give it some time to start. Hold `lock`."""
+        self._handover("slow_handover")
+        deadline = time.monotonic() + 5
+        while time.monotonic() < deadline:
+            if patiently(lambda: any(info.handler == "slow_handover" for info in self.app.jobs(status="running"))):
+                return
+            time.sleep(0.1)
+
+    def _handover(self, handler: str = "handover") -> None:
+        """Expect a child and a message that only their sender can restore after a failover."""
         name = f"{handler}-{next(self._numbers)}"
         inbox = self._submit("inbox", [], name=f"{name}.inbox")
         inbox.texts[f"{inbox.id}/charge"] = name

@@ -307,7 +307,7 @@ class Service:
         @self._handler()
         def slow_handover(name: str) -> None:
             """Do the same, but stay in memory for long enough to outlast a failover."""
-            time.sleep(1)
+            time.sleep(2)
             errand.submit(f"{name}.errand", id=f"{name}.errand")
             inbox.job(f"{name}.inbox").deliver("note", name)
             time.sleep(5)
