@@ -156,12 +156,21 @@ class Client:
     def _expense(self) -> None:
         job = self._submit("expense", ["charge"])
 
-        def approve() -> None:
-            with contextlib.suppress(JobNotFoundError):  # It has expired.
-                is_taken = self._handle(job).deliver("approval", "approved")
-                job.texts[f"{job.id}/charge"] = "approved" if is_taken else "expired"
+        self._agenda.enter(service.APPROVAL_TIMEOUT + self._rng.uniform(-0.3, 0.5), 0, self._approve, (job,))
 
-        self._agenda.enter(service.APPROVAL_TIMEOUT + self._rng.uniform(-0.1, 0.3), 0, self._request, (job, approve))
+    def _approve(self, job: Expectation) -> None:
+        """Deliver a message close to the deadline. It must count if it is stored before then, and only then."""
+        with contextlib.suppress(JobNotFoundError):  # It has expired.
+            info, restored = patiently(self._handle(job).info), patiently(self.app.journal.restored)
+            earliest, latest = job.not_before + service.APPROVAL_TIMEOUT, math.inf
+            if info.wait == "approval" and info.due_at and (restored is None or restored.confirmed_at):
+                earliest = latest = info.due_at / 1e9
+            is_late = time.time() > latest
+            is_stored = self._request(job, partial(self._handle(job).deliver, "approval", "approved"))
+            if is_late or not is_stored:
+                job.texts[f"{job.id}/charge"] = "expired"
+            elif time.time() < earliest:
+                job.texts[f"{job.id}/charge"] = "approved"
 
     def _bookings(self) -> None:
         for _ in range(4):
