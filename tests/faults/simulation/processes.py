@@ -63,6 +63,7 @@ class Process:
 
     location = ":memory:"
     journal_id = "0" * 32
+    restored_at = 0
     run: Any = ThreadPool.run
     drop: Any = ThreadPool.drop
 
