@@ -14,7 +14,7 @@ from journal import _store as store
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits import limits, permits
 from journal._core.jobs.model import reading
-from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.model.declarations import CLOCK_STEP_NS, POLL_SECONDS
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.queue.schedules import Ticker
 from journal._core.jobs.services import deployments, lookups, rescue, timers, topics
@@ -212,7 +212,8 @@ class Services:
         """Review the counts for which jobs are waiting. A background worker does one page at a time."""
         app, has_changed = self._session.app, False
         last_time, self._last_time = self._last_time, self._ctx.now()
-        while app.limits or self._reviewed_through or self._last_time < last_time - limits.CLOCK_ERROR_NS:
+        # Without limits, only the end of a `RetryAfter` can be wrong: at the start, or after the clock has moved back.
+        while app.limits or self._reviewed_through or self._last_time < last_time - CLOCK_STEP_NS:
             steps = deployments.find_neglected(app, self._reviewed_through)
             counts, self._reviewed_through = self._session.run(unconfirmed(steps))
             if counts:

@@ -16,29 +16,22 @@ woken, so it makes its own reservation once no job is before it.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal._core.jobs.model.declarations import (
-    AppContext,
-    Bounds,
-    LimitUse,
-)
+from journal._core.jobs.model.declarations import CLOCK_STEP_NS, AppContext, Bounds, LimitUse
 from journal._core.jobs.model.reading import first_rows, get_all, is_alive, read_listed_workers
 from journal._core.jobs.model.states import Changed, appended, change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
 from journal._format.records import FINISHED, JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, Decision, LastPage, Reader, Row, Store, Write, checked, index_keys
+from journal._store import PAGE_RECORDS, Decision, LastPage, Reader, Row, SpaceClass, Store, Write, checked, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
-CLOCK_ERROR_NS: Final = 60_000_000_000
-"""A count that was written this far in the future shows that a clock was wrong. Its times are moved back to the present."""
 _STARTS_MAX: Final = 64
 """Under a higher rate, starts are grouped into this many intervals per period, each counted at its latest time.
 
@@ -86,7 +79,8 @@ class LimitState:
     """A working copy of one count at the time `now`.
 
     Attributes:
-        clock_error: By how much its times were moved back. They move again with each read, until the count is written.
+        clock_error: If the count was written in the future, by how much its times were moved back to the present. They
+            move again with each read, until the count is written.
     """
 
     def __init__(self, key: bytes, row: Row[LimitRecord] | None, bounds: Bounds | None, now: int) -> None:
@@ -97,7 +91,7 @@ class LimitState:
         self.bounds = bounds or Bounds(record.concurrency, record.rate, record.period)
         self.holders = {owner: list(permits) for owner, permits in record.holders}
         self.clock_error = 0
-        if record.at > now + CLOCK_ERROR_NS:
+        if record.at > now + CLOCK_STEP_NS:
             self.clock_error = record.at - now
         error = self.clock_error
         self.reservations = {job: expiry - error for job, expiry in record.reservations if expiry - error > now}
@@ -359,14 +353,30 @@ class LimitStates:
         return [*filter(None, changed), *self._jobs.values()]
 
 
-def check_counts(app: AppContext, wanted: list[bytes], now: int, reader: Reader, _: object) -> Write:
-    """Return the write that wakes the waiters of some counts, as far as the app's bounds allow."""
-    counts = LimitStates(reader, now, app)
-    for count in counts.load(wanted):
-        if count.reservations and count.room() <= 0:
-            counts.drop_useless_reservations(count)
-        counts.wake_waiters(count)
-    return combine(counts.writes())
+def changing_counts(
+    app: AppContext, apply: Callable[[LimitStates], object], space_class: SpaceClass = SpaceClass.NEW_WORK
+) -> Decision:
+    """Return the decision that stores what `apply` does to the counts. Its `answer` is the time at which they were read."""
+
+    def decide(reader: Reader, _: object) -> Write:
+        now = app.ctx.now()
+        counts = LimitStates(reader, now, app)
+        apply(counts)
+        return replace(combine(counts.writes()), space_class=space_class, answer=now)
+
+    return Decision(decide)
+
+
+def check_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
+    """Wake the waiters of some counts, as far as the app's bounds allow."""
+
+    def wake(counts: LimitStates) -> None:
+        for count in counts.load(wanted):
+            if count.reservations and count.room() <= 0:
+                counts.drop_useless_reservations(count)
+            counts.wake_waiters(count)
+
+    return appended((yield changing_counts(app, wake)))
 
 
 def _find_dead_workers(source: Store) -> frozenset[int]:
@@ -377,4 +387,4 @@ def _find_dead_workers(source: Store) -> frozenset[int]:
 def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
     """Find the listed workers that have died, and then apply `check_counts`."""
     app.dead_workers = yield Read(lambda _: _find_dead_workers(app.ctx.store))
-    return appended((yield Decision(partial(check_counts, app, wanted, app.ctx.now()))))
+    return (yield from check_counts(app, wanted))

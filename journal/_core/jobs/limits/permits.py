@@ -11,7 +11,14 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from journal._core.jobs.limits.limits import LimitState, LimitStates, counts_for, has_just_joined, is_shared
+from journal._core.jobs.limits.limits import (
+    LimitState,
+    LimitStates,
+    changing_counts,
+    counts_for,
+    has_just_joined,
+    is_shared,
+)
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
@@ -31,7 +38,7 @@ _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""
 
 current_permit: Final[ContextVar[Permit | None]] = ContextVar("journal_permit", default=None)
-"""That of the innermost call whose function or lookup is running."""
+"""The permit of the innermost call whose function or lookup is running."""
 
 
 class Delayed(Suspended):
@@ -185,17 +192,15 @@ class Permit:
                 break
             held.update(caller.slots)
 
-        def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, app.ctx.now(), app)
+        def note(counts: LimitStates) -> None:
             for key in counts.awaited_through(awaited):
                 if key in held:
                     raise _opposite_orders(self._spec, awaited, key)
             for count in counts.load(held):
                 count.nested_waits.add((app.ctx.store.owner, held[count.key], awaited))
-            return combine(counts.writes())
 
         if held:
-            yield Decision(decide)
+            yield changing_counts(app, note)
 
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
@@ -212,29 +217,20 @@ class Permit:
 
     def keep_place(self, key: bytes) -> Steps[None]:
         """Reserve the next room in a count for a call outside a job, if all the jobs in line have come after it."""
-        app, now = self._app, self._app.ctx.now()
+        app = self._app
         self._job = self._job or b"\xff" + pack_u64(app.ctx.store.owner) + pack_u64(next(app.permits))
         rank = keys.limit_rank(self._priority, self.since, self._job)
 
-        def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, now, app)
+        def reserve(counts: LimitStates) -> None:
             (count,) = counts.load([key])
             if count.has_waiters and self._job not in count.reservations and not counts.has_earlier_waiter(count, rank):
                 count.reserve(self._job)
-            return combine(counts.writes())
 
-        yield Decision(decide)
+        yield changing_counts(app, reserve)
 
     def give_up_place(self) -> Steps[None]:
         """Undo `keep_place`."""
-        now = self._app.ctx.now()
-
-        def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, now, self._app)
-            counts.cancel_reservations(self.counts(), self._job)
-            return combine(counts.writes())
-
-        yield Decision(decide)
+        yield changing_counts(self._app, lambda counts: counts.cancel_reservations(self.counts(), self._job))
 
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
@@ -247,13 +243,9 @@ class Permit:
             return
         app, wanted = self._app, self.counts()
         app.held_permits.discard(number)
-
-        def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, app.ctx.now(), app)
-            counts.release(wanted, app.ctx.store.owner, number)
-            return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
-
-        decision = Decision(decide)
+        decision = changing_counts(
+            app, lambda counts: counts.release(wanted, app.ctx.store.owner, number), SpaceClass.OUTCOME
+        )
         try:
             receipt = yield decision
         except BaseException as error:
@@ -284,18 +276,15 @@ class Permit:
         """Delay the callers of the call's `by` values, or else of all its counts, as the provider has asked."""
         if self._spec.limits and is_nested(error):  # The inner call has held its own counts, which may be narrower.
             return
-        app, now = self._app, self._app.ctx.now()
         wanted = [count for count in self.counts() if not is_shared(count)] or self.counts()
-        until = now + nanoseconds(error.delay)
+        until = self._app.ctx.now() + nanoseconds(error.delay)
         self.was_delayed = True
 
-        def decide(reader: Reader, _: object) -> Write:
-            counts = LimitStates(reader, now, app)
+        def extend_holds(counts: LimitStates) -> None:
             for count in counts.load(wanted):
                 count.held_until = max(count.held_until, until)
-            return combine(counts.writes())
 
-        yield Decision(decide)
+        yield changing_counts(self._app, extend_holds)
 
 
 def _opposite_orders(spec: CallSpec, awaited: bytes, held: bytes) -> RuntimeError:
@@ -315,21 +304,16 @@ def confirm_start(app: AppContext, wanted: Iterable[bytes], counted_at: int) -> 
     """
     rated = [key for key in wanted if app.limits.get(keys.split_count_key(key)[0], Bounds()).rate]
 
-    def move_start(earlier: int, reader: Reader, _: object) -> Write:
-        now = app.ctx.now()
-        counts = LimitStates(reader, now, app)
+    def move_start(earlier: int, counts: LimitStates) -> None:
         for count in counts.load(rated):
             count.forget_start(earlier)
             if retry_at := count.next_start_at():
                 raise Delayed(count.key, retry_at)
             count.add_start()
-        write = combine(counts.writes())
-        write.answer = now
-        return write
 
     allowance = _JITTER_NS
     while rated and app.ctx.now() > counted_at + allowance:
-        receipt = yield Decision(partial(move_start, counted_at))
+        receipt = yield changing_counts(app, partial(move_start, counted_at))
         counted_at = receipt.write.answer
         allowance *= 2
 

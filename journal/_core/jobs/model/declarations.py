@@ -18,6 +18,8 @@ from recovery.retry import Retry
 
 POLL_SECONDS: Final = 0.05
 """How soon a change by another process is noticed."""
+CLOCK_STEP_NS: Final = 60_000_000_000
+"""A record that was written this far in the future shows that a clock was wrong. A smaller step back is waited for."""
 
 
 class Bounds(msgspec.Struct, frozen=True):
@@ -139,7 +141,7 @@ def declaration(kind: str, name: str, is_keyed: bool) -> str:
 
 def limit_declaration(name: str, *, has_by: bool) -> str:
     """Return the text by which a worker shows that one of its functions uses a limit, as a whole or by value."""
-    return f"limit {name!r}" + " by value" * has_by
+    return f"limit {name!r} by value" if has_by else f"limit {name!r}"
 
 
 def declares_effect(declared: Iterable[str], name: str) -> bool:

@@ -15,7 +15,7 @@ from cronsim import CronSim
 from msgspec.structs import replace
 
 from journal._core.jobs.model import reading
-from journal._core.jobs.model.declarations import HandlerSpec, ScheduleSpec
+from journal._core.jobs.model.declarations import CLOCK_STEP_NS, HandlerSpec, ScheduleSpec
 from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.log import append, restores
 from journal._core.log.hooks import Hooks
@@ -43,8 +43,6 @@ from journal.errors import SequenceConflictError
 _SECOND: Final = 1_000_000_000
 _LOOKBACK_TICKS_MAX: Final = 10_000
 """After a long outage, this many missed ticks are counted. The latest is then found without visiting the others."""
-_CLOCK_STEP_NS: Final = 60 * _SECOND
-"""A clock that moves back by less than this is waited for. Workers also read the schedules again at this interval."""
 _AHEAD_NS: Final = 3600 * _SECOND
 """A schedule needs an operator if its ticks have been created for longer than this in advance."""
 _UNDECLARED_NS: Final = 86_400 * _SECOND
@@ -84,7 +82,7 @@ def is_ahead(saved: ScheduleRecord, now: int) -> bool:
 
 def _rewound(saved: ScheduleRecord, now: int) -> ScheduleRecord:
     """Return a record that applies now, if the clock has moved back since `saved` was written. Otherwise return that."""
-    if saved.at <= now + _CLOCK_STEP_NS:
+    if saved.at <= now + CLOCK_STEP_NS:
         return saved
     # If it is this clock that is wrong, the old start applies again after the correction.
     return replace(saved, at=now, since=min(saved.since, now), covered=_cover(saved, saved.since, saved.since))
@@ -270,7 +268,7 @@ class Ticker:
         Once a minute, and if the clock has moved back, check all of them. `declared` has the names of the app's handlers.
         """
         now = self._ctx.now()
-        if abs(now - self._reviewed_at) >= _CLOCK_STEP_NS:
+        if abs(now - self._reviewed_at) >= CLOCK_STEP_NS:
             self._upcoming.clear()
             self._held.update(self._schedules)
             yield from _note_declarations(self._ctx, declared, now)

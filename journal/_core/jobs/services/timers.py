@@ -42,7 +42,7 @@ def fire_timers(app: AppContext) -> Steps[Changed]:
     if writes:
         changed += appended((yield combine(writes)))
     if counts:
-        changed += appended((yield Decision(partial(check_counts, app, counts, now))))
+        changed += yield from check_counts(app, counts)
     return changed
 
 
