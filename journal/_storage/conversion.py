@@ -18,6 +18,7 @@ import msgspec
 from journal import _store
 from journal._format import records
 from journal._format.chain import chain, first_link, follows
+from journal._format.job_index import call_count_key, split_count_key
 from journal._storage.verify import LogItem
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 
@@ -30,12 +31,16 @@ _JOB_FIELDS: Final = """
 """
 _CALL_FIELDS: Final = """
     job kind key name is_keyed arguments at previous generation runs failed_lookups due_at seen_outcome error
-    has_excluded resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_for
+    has_excluded resend is_job_scoped first age is_main cancelled_after is_skipped outcome has_given_up throttled_since
     traceback sources answer checked_restore value_hash outer
 """
+_LIMIT_FIELDS: Final = (
+    "count at previous concurrency rate period starts holders reservations held_until has_waiters check_at"
+)
 _FIELDS: Final[dict[int, tuple[type[records.Stored], list[str]]]] = {
     7: (records.JobRecord, _JOB_FIELDS.split()),
     8: (records.CallRecord, _CALL_FIELDS.split()),
+    14: (records.LimitRecord, _LIMIT_FIELDS.split()),
 }
 """By tag, the current type of a record and its fields in format 4, under their current names. Other records are unchanged."""
 
@@ -55,6 +60,7 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
     """Change the fields of a record from format 4 to the current one. An old record may lack its last fields."""
     if kind is records.CallRecord:
         fields["is_main"] = bool(fields.get("is_main"))
+        fields.pop("throttled_since", None)
         if fields.pop("is_job_scoped", False):
             fields["is_keyed"] = False
     if kind is records.JobRecord:
@@ -63,6 +69,10 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
             fields["due_at"] = None
         if (fields["status"], fields.get("reason")) == ("parked", "failed"):
             fields["reason"] = "error"
+    if kind is records.LimitRecord:
+        limit, function = split_count_key(fields["count"])
+        if not limit:  # A `RetryAfter` held a whole function. The count now belongs to none of its calls.
+            fields["count"] = call_count_key(function.decode(), b"")
 
 
 def _take_place(job: dict[str, Any]) -> records.Place:

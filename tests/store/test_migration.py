@@ -11,10 +11,13 @@ import pytest
 
 import journal
 from journal import Accepted, CorruptRecordError, UnsupportedFormatError
+from journal._format.records import LimitRecord
 from journal._runtime.handle import is_postgres_url
 from journal._runtime.locations import migrate, move
+from journal._storage.conversion import read_record
 from journal._storage.lmdb.format import HEADER_KEY, log_key, with_checksum
-from journal._store import CURSORS, encode
+from journal._store import CURSORS, Pending, Write, encode
+from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.cli import run, run_json
 from tests.support.golden import DATA, REDUCER, REQUEST, TUPLE_KEY
@@ -81,6 +84,14 @@ def test_finished_job_still_holds_back_its_group(old: str) -> None:
         clock.advance(60)
         app.recover()
         assert shop.calls[0] == "order uncertain"
+
+
+def test_function_that_retry_after_held_is_listed_after_the_conversion(tmp_path: Path) -> None:
+    old_body = encode(LimitRecord(b"\x00send", held_until=2**62, check_at=2**62))
+    with journal.open(tmp_path / "journal") as j:
+        j._handle.group.commit([Pending(Write(records=[read_record(1, old_body)]))])
+
+        assert [limit.name for limit in Admin(j).status().limits] == ["send"]
 
 
 def test_journal_with_unfinished_jobs_is_refused_unchanged(new_old_journal: Callable[..., str]) -> None:
