@@ -288,13 +288,12 @@ class Store(Reader, Protocol):
     journal_id: str
     owner: int
     is_restored: bool
+    is_remote: bool
+    closed_reason: str | None
 
     @property
     def restored_at(self) -> int:
         """A number that grows whenever this handle detects that commits were lost. It is 0 in a local store."""
-
-    is_remote: bool
-    closed_reason: str | None
 
     def peek(self, key: bytes) -> Row | None:
         """Return an index row if it is available without waiting. `None` does not prove that it is absent."""

@@ -63,7 +63,7 @@ def operation_of(row: Row[Any]) -> Row[OperationRecord]:
 
 
 def key_of(row: Row[Any]) -> ExpiredKey | PrunedRecord:
-    """Return the tombstone of a row in `PRUNED`."""
+    """Act like `find`, but also accept the row of a key that was pruned."""
     return row.record if isinstance(row.record, PrunedRecord) else find(row)
 
 

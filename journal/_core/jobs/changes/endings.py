@@ -81,6 +81,7 @@ def end_quickly(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int)
     job = claim.record
     is_final = ending.event in FINAL_EVENTS
     has_reservations = job.awaited_limits and not ending.has_used_reservations
+    # A job that has had values is in `WATCHED`, so the plain write would conflict.
     has_follow_up = is_final and (job.order or ending.used_values or not ending.is_settled)
     has_follow_up = has_follow_up or _gives_way(job, ending)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:

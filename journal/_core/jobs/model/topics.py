@@ -43,10 +43,12 @@ class Inbox:
         used = self.used()
         return [row for rows in self._values.copy().values() for row in rows if row.position not in used]
 
-    def next_value(self, name: str, counts: Callable[[Row[Any]], bool] = lambda _: True) -> Row[MessageRecord] | None:
-        """Return the first value of a name that no wait has taken or rejected, and for which `counts` is true."""
+    def next_value(
+        self, name: str, is_in_time: Callable[[Row[Any]], bool] = lambda _: True
+    ) -> Row[MessageRecord] | None:
+        """Return the first value of a name that no wait has taken or rejected, and that `is_in_time`."""
         used = self.used()
-        return next((row for row in self._values.get(name, ()) if row.position not in used and counts(row)), None)
+        return next((row for row in self._values.get(name, ()) if row.position not in used and is_in_time(row)), None)
 
     def value_at(self, name: str, position: int) -> Row[MessageRecord] | None:
         """Return the value that was delivered at a position."""

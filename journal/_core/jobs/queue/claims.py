@@ -37,7 +37,10 @@ _TIMER_TAKEOVER_NS: Final = 250_000_000
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """A job that the worker has to execute. `payload` is its operation as JSON, or empty if that was not read."""
+    """A job that the worker has to execute. `payload` is its operation as JSON, or empty if that was not read.
+
+    `counts` are those of the handler's limits, in which the claim has counted a start.
+    """
 
     row: Row[JobRecord]
     payload: bytes

@@ -26,7 +26,10 @@ def despite_retention(
     is_new: bool = True,
     before_write: Callable[[], None] = lambda: None,
 ) -> Steps[T]:
-    """Run `attempt()`. If it meets the tombstone of the result `None`, put that result back and run it again."""
+    """Run `attempt()`. If it meets the tombstone of the result `None`, put that result back and run it again.
+
+    If the call `is_new`, so that it is no replay, a key that is older than `forget_after` is forgotten first.
+    """
     if ctx.forgetter and call.is_keyed and is_new:
         before_write()
         yield from ctx.forgetter.forget_key(call)
@@ -46,10 +49,10 @@ def _put_back(call: CallRecord, error: EffectPrunedError, now: int, reader: Read
 
     The result gets its old time and a direct call, so that it expires as before unless a job uses it.
     """
+    if encode_key(error.key) != call.key:  # It comes from a nested call.
+        return None
     caller, *rows = reader.get([CALLERS + callee_key(call.kind, call.key), *state_keys(call)])
     row = next(filter(None, rows), None)
-    if encode_key(error.key) != call.key:
-        return None
     if row is None or row.position != error.position:  # It has changed since the attempt.
         return Write()
     if not row.key.startswith(PRUNED):

@@ -76,9 +76,7 @@ class Submitter(msgspec.Struct, frozen=True):
                 parent.recorder.note_result(own, result)
             return result
 
-        encoded = append.Encoded(drafts, commit)
-        if parent is not None:
-            encoded = append.Encoded(drafts, commit, parent.job)
+        encoded = append.Encoded(drafts, commit, parent.job if parent else None)
         results = yield from append.append(self.ctx, self.hooks, self.handler.stream, encoded, "", None, self.schema)
         return {result.op_id: result.epoch for result in results}
 

@@ -22,11 +22,12 @@ from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import check_cancelled, check_new_wait, count_renames, diverge, offer_cancellation
 from journal._core.jobs.running.recording import Update
+from journal._core.log.restores import last_restore
 from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
 from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, RestoredRow, WaitReason
-from journal._store import Reader, Receipt, Row, Write, read_restored, scan_all
+from journal._store import Reader, Receipt, Row, Write, scan_all
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
 from journal.errors import JobNotFoundError, WaitTimeoutError
@@ -104,20 +105,10 @@ def _is_due(execution: Execution, call: CallRecord) -> bool:
 def _read_deadline(execution: Execution, call: CallRecord) -> Steps[_Deadline]:
     if call.due_at is None or not _is_due(execution, call):
         return _Deadline()
-    passed_at, store = call.due_at, execution.ctx.store
+    passed_at = call.due_at
     if not 0 < (execution.history.record_of(call) or call).at < passed_at:
         passed_at += 1  # With `timeout=0`, a value counts even if the clock has not moved since its delivery.
-    if store.is_remote and not store.is_restored:
-        return _Deadline(passed_at)
-    return _Deadline(passed_at, (yield Read(read_restored)))
-
-
-def _block_until_confirmed(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
-    if execution.history.record_of(call) is None:
-        yield from execution.recorder.record(call)
-    yield from block(
-        execution, open_call, Wait(reason="restored", name=call.name, topics=(keys.Topic.CONFIRMATION.value,))
-    )
+    return _Deadline(passed_at, (yield from last_restore(execution.ctx)))
 
 
 def _block(
@@ -126,7 +117,12 @@ def _block(
     """Record the wait with its deadline if it is new, and block until it may be over."""
     if execution.history.record_of(call) is None:
         yield from execution.recorder.record(call)
-    yield from block(execution, open_call, Wait(reason=reason, name=call.name, due_at=call.due_at, **fields))
+    fields.setdefault("due_at", call.due_at)
+    yield from block(execution, open_call, Wait(reason=reason, name=call.name, **fields))
+
+
+def _block_until_confirmed(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
+    return _block(execution, open_call, call, "restored", topics=(keys.Topic.CONFIRMATION.value,), due_at=None)
 
 
 def _take_turn(execution: Execution, open_call: OpenCall, ready_at: int | None, position: int = 0) -> Steps[None]:
