@@ -345,7 +345,8 @@ class Admin:
         """Let a handler or effect that was stopped with `pause` run again. Return `False` if it is not paused.
 
         For an effect, this also ends any delay that a `RetryAfter` has imposed on it or on its limits, and then returns
-        `True`. So it does for a schedule that is not paused but `is_ahead`, which then continues from the current time.
+        `True`. If a schedule is not paused but `ScheduleStatus.is_ahead`, it continues from the current time, and the
+        result is also `True`.
 
         `name` is the name of that handler or effect. `actor` is your name and `reason` your explanation; both are
         logged.

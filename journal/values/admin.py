@@ -338,7 +338,7 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
 
     Attributes:
         when: The cron expression, or the interval in seconds.
-        last_at: The latest scheduled time that got a job or was skipped.
+        last_at: The scheduled time that got a job most recently.
         next_at: The next scheduled time, which is in the past if the schedule is late. It is `None` if this host does
             not know the time zone.
         late_seconds: How long ago `next_at` passed, or 0. It is 0 while the handler is paused.
