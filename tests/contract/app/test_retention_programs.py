@@ -70,7 +70,7 @@ def test_weekly_job_with_a_fixed_id_runs_every_week(app: App, pass_week: Any, ac
 def test_key_is_new_after_forget_after(app: App, pass_week: Any, kind: str, caller: str) -> None:
     log = []
 
-    @getattr(app, kind)(once_per=lambda user: user)
+    @getattr(app, kind)(once_per=lambda user: user)  # type: ignore[untyped-decorator]  # an effect or a step
     def remind(user: str) -> int:
         log.append(user)
         return len(log)
@@ -116,7 +116,7 @@ def test_key_is_remembered_from_its_last_use_whichever_caller_is_deleted_last(ap
 def test_returning_customer_is_welcomed_once(app: App, clock: ManualClock, kind: str) -> None:
     log = []
 
-    @getattr(app, kind)(once_per=lambda user, language: user)
+    @getattr(app, kind)(once_per=lambda user, language: user)  # type: ignore[untyped-decorator]  # an effect or a step
     async def welcome(user: str, language: str) -> None:
         log.append(user)
 

@@ -169,7 +169,12 @@ def test_job_that_runs_through_a_failover_loses_no_child_and_no_message(
     app, order, mail, ledger = hosts.order_app(proxy.url)
     with contextlib.closing(app):
         app.journal.confirm_restored()
-        wait_until(lambda: app.recover() and order.job("order").info().status in ("completed", "failed"))
+
+        def has_finished() -> bool:
+            app.recover()
+            return order.job("order").info().status in ("completed", "failed")
+
+        wait_until(has_finished)
         assert (order.job("order").info().status == "failed") == (end == "fail")
         assert mail.job("child").result(0) == "sent"
         assert ledger.job("ledger").result(0) == end

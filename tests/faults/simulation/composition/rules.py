@@ -254,7 +254,7 @@ class Rules:
             return
         if key is not None:
             self._keys.add(key)
-        may_repeat = callee.is_step and self.application.kills
+        may_repeat: object = callee.is_step and self.application.kills
         if callee.is_once_per_customer:
             last = self._shared.get((callee.name, request.customer), -math.inf)
             may_be_forgotten = now - last >= FORGET_SECONDS or self._stepped_at > 0

@@ -131,8 +131,9 @@ class AppProcess(Process):
                 write.result = journal.JournalClosedError(self.location)
             elif write.result is None:
                 self.sim.store.commit([write].copy, 0)
-                if isinstance(write.result, Receipt):
-                    self.sim.committed(write.result.write.records)
+                result: Any = write.result  # The commit has set it.
+                if isinstance(result, Receipt):
+                    self.sim.committed(result.write.records)
         pause()
 
 
