@@ -187,6 +187,23 @@ def test_wait_for_a_job_that_does_not_exist_yet_is_retried(site: Site, app: App)
     assert job.result(0) == 7
 
 
+def test_job_is_woken_if_the_job_that_it_waits_for_is_removed(site: Site, app: App) -> None:
+    @app.handler
+    def other(_: int) -> None:
+        app.wait_for("go")
+
+    @app.handler
+    def work(_: int) -> None:
+        other.job("o").result()
+
+    other.submit(1, id="o")
+    job = work.submit(1, id="a")
+    site.recover()
+    site.admin.retire("other", **BY)
+    site.recover()
+    assert status(job) == ("parked", "error")
+
+
 @pytest.mark.parametrize("action", ["submit", "deliver", "cancel"])
 def test_cancelled_job_changes_no_other(site: Site, app: App, action: str) -> None:
     other = app.handler(name="other")(lambda _: app.wait_for("go"))

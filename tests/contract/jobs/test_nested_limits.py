@@ -39,6 +39,25 @@ def test_inner_call_shares_its_callers_slot_and_counts_as_a_start(site: Site, ap
     assert ([job.result(0) for job in jobs], site.done) == (["cus_ann", "cus_bob"], times)
 
 
+def test_inner_call_waits_in_place_for_another_limit_and_uses_no_attempt(site: Site, app: App) -> None:
+    @app.step(once_per=lambda user: user, limit=app.limit("crm", rate=(1, 3600)))
+    def customer_id(user: str) -> str:
+        return f"cus_{user}"
+
+    @app.effect(limit=app.limit("bank", concurrency=1), retry=Retry(attempts=1))
+    def charge(user: str) -> str:
+        site.done.append(user)
+        return customer_id(user)
+
+    @app.handler(retry=Retry(attempts=1))
+    def pay(user: str) -> str:
+        return charge(user)
+
+    jobs = pay.submit_all([("1", "ann"), ("2", "bob")])
+    site.run()
+    assert ([job.result(0) for job in jobs], site.done) == (["cus_ann", "cus_bob"], ["ann", "bob"])
+
+
 def test_inner_calls_use_the_shared_slot_one_at_a_time(site: Site, app: App) -> None:
     api = app.limit("api", concurrency=1)
 

@@ -397,6 +397,6 @@ def test_burst_keeps_the_slot_for_which_its_job_was_woken(site: Site, app: App) 
     submit_each(reindex, "first", "home", "other")
     site.recover()
     site.clock.advance(10)
-    app.handler(name="edit")(lambda _: reindex.submit("home", id="again")).submit(None, id="a")
+    again = reindex.submit("home", id="again")
     site.recover()
-    assert site.done == ["first", "home"]
+    assert (site.done, again.info().status) == (["first", "home"], "completed")

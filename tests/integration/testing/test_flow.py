@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from functools import partial
 
 import pytest
 
@@ -42,13 +41,13 @@ def nightly(at: datetime) -> None:
     charge("fee")
 
 
-def scenario(path: str, until: timedelta = timedelta(days=1)) -> None:
+def scenario(path: str) -> None:
     clock = ManualClock()
     with app.override(path, clock=clock, concurrency=1):
         job = tip.submit("ann", id="ann")
         for amount in ("1", "2", "1"):
             job.deliver("tip", amount, id=amount)
-        fast_forward(app, clock, until=until)
+        fast_forward(app, clock, until=timedelta(days=1))
 
 
 def test_fast_forward_visits_ticks_delays_and_limits(isolate_app: Callable[..., ManualClock]) -> None:
@@ -86,8 +85,14 @@ def test_duplicate_in_a_child_is_reported(only_crash: Callable[[int], None], mon
 
 
 def test_scenario_that_ends_during_the_recovery_is_explained(only_crash: Callable[[int], None]) -> None:
-    only_crash(9)
+    def end_within_the_rate_period(path: str) -> None:
+        clock = ManualClock()
+        with app.override(path, clock=clock, concurrency=1):
+            collect.submit("now", id="a")
+            fast_forward(app, clock, until=30)
 
-    (violation,) = crash_points(partial(scenario, until=timedelta(hours=2, minutes=1)), bank).unsettled
+    only_crash(1)
 
-    assert "job '2026-01-01T01:00:00Z' was still waiting (limit) when the scenario ended" in violation.reason
+    (violation,) = crash_points(end_within_the_rate_period, bank).unsettled
+
+    assert "job 'a' was still waiting (limit) when the scenario ended" in violation.reason
