@@ -51,7 +51,7 @@ class Driver(msgspec.Struct, eq=False):
         attempt, journal_id = None, self.handle.store.journal_id
         if type(request) is Run and request.intent is not None:
             attempt = RunningAttempt(request.intent, journal_id, request.deadline, is_lookup=False)
-            attempt.forget_after = self.handle.forget_after
+            attempt.forget_after, attempt.store = self.handle.forget_after, self.handle.store
         elif type(request) is Reconcile:
             attempt = RunningAttempt(request.entry, journal_id, None, is_lookup=True)
         outer = current_scope.get()

@@ -18,6 +18,7 @@ import msgspec
 
 from journal._core.requests import Acquire, CallbackError
 from journal._format.records import EffectEntry
+from journal._store import Reader
 from journal._support.marks import mark_after_action, unmark_if_older
 from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
 
@@ -88,6 +89,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
     Attributes:
         deadline: The end of `run_timeout`, in `time.monotonic()` seconds.
         forget_after: The option of the app, in nanoseconds.
+        store: The journal, if this is a real call of `run`.
         helpers: The names of the helpers from `journal.contrib` that were called.
         has_acted: Set by a helper before its request can take effect, and cleared only if the request is refused.
     """
@@ -97,6 +99,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
     deadline: float | None
     is_lookup: bool
     forget_after: int | None = None
+    store: Reader | None = None
     helpers: list[str] = []
     has_acted: bool = False
 

@@ -15,6 +15,7 @@ from journal import current_attempt
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.validation import check_function
 from journal._runtime.attempts import use_helper
+from journal._store import read_restored
 from journal._support.marks import mark_misuse, mark_unsent
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.contrib._databases import Rows, adapt, adapt_async
@@ -66,8 +67,9 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
 
     Raises:
         RuntimeError: The connection is in a transaction, the call is outside an effect, or the effect has already
-            called `http.send`, `smtp.send` or `sql.once`. Also raised if the row is older than the effect by more than
-            half of the app's `forget_after`. A row that is older by all of it is ignored.
+            called `http.send`, `smtp.send` or `sql.once`. In an app with `forget_after`, also raised if the row is
+            older than the effect, unless it was written less than half of that period earlier and before a restore was
+            confirmed. A row that is older by the whole period is ignored.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
     """
@@ -209,17 +211,20 @@ class _Call:
         return self._codec.load(text.encode())
 
     def _check_age(self, created_ns: int) -> None:
-        """Refuse a row that is not quite as old as `forget_after`, but may still belong to an earlier effect.
+        """Refuse a row that is older than the effect, unless a restore explains that.
 
-        An old backup can also make an effect look younger than its row, so neither answer would be safe. Half of the
-        period leaves room for clocks that differ.
+        The row may belong to an earlier effect with the same key, since the children of a reused ID are forgotten early.
+        The journal may also have lost this effect's first attempt, so neither answer would be safe.
         """
-        forget_after = self.attempt.forget_after
-        if forget_after is not None and self.attempt.entry.first_at - created_ns >= forget_after // 2:
+        forget_after, age = self.attempt.forget_after, self.attempt.entry.first_at - created_ns
+        if forget_after is None or self.attempt.store is None or age <= 0:
+            return
+        mark = read_restored(self.attempt.store)
+        if mark is None or 0 < mark.confirmed_at < created_ns or age >= forget_after // 2:
             raise mark_misuse(
                 RuntimeError(
-                    f"the row {self.key!r} in journal_once is much older than this effect; if its ID or key was reused "
-                    "after forget_after, call sql.prune and retry; if the journal was restored, resolve the effect"
+                    f"the row {self.key!r} in journal_once is older than this effect; if an ID or key was reused after "
+                    "forget_after, delete the row and retry the job; if the journal was restored, resolve the effect"
                 )
             )
 

@@ -24,7 +24,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 import journal
 from journal import App
 from journal.contrib import sql
-from journal.testing import ManualClock
+from journal.testing import ManualClock, fast_forward
 from tests.support import postgres
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -496,6 +496,40 @@ def test_id_that_is_reused_after_forget_after_makes_its_change_again(
             app.recover()
             assert (job.result(0), database.payments()) == ("paid", payments)
             clock.advance(600)
+
+
+@pytest.mark.parametrize("delay", [1, 590])
+def test_child_of_a_reused_id_is_parked_until_its_younger_row_is_deleted(
+    tmp_path: Path, on_sqlite: Database, delay: int
+) -> None:
+    clock = ManualClock()
+    with contextlib.closing(App(tmp_path / "journal", clock=clock, retention=60, forget_after=600)) as app:
+
+        @app.effect(idempotent=True)
+        def pay() -> Any:
+            return with_sqlite3(on_sqlite, False, lambda: "paid")
+
+        @app.handler
+        def child(_: int) -> Any:
+            return pay()
+
+        @app.handler
+        def parent(delay: int) -> None:
+            child.submit(1, id="a", delay=delay)
+
+        parent.submit(delay, id="a")
+        fast_forward(app, clock, until=600)
+        parent.submit(0, id="a")
+        app.recover()
+        job = child.job("a")
+        assert (job.info().status, on_sqlite.payments()) == ("parked", 1)
+        assert "delete the row and retry the job" in (job.info().error or "")
+
+        with contextlib.closing(sqlite3.connect(**on_sqlite.options)) as db, db:
+            db.execute("DELETE FROM journal_once")
+        job.retry()
+        app.recover()
+        assert (job.result(0), on_sqlite.payments()) == ("paid", 2)
 
 
 @pytest.mark.parametrize("loss,seconds", [("answer", 6_000), ("history", 100)])
