@@ -105,10 +105,15 @@ class RunningAttempt(msgspec.Struct, eq=False):
 
 
 class CallScope(msgspec.Struct, frozen=True):
-    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`."""
+    """The calls that a callback runs inside, and the attempt if it is `run` or `reconcile`.
+
+    Attributes:
+        deliveries: The job and the name of each message without an ID that this run of the callback has delivered.
+    """
 
     calls: tuple[InFlightCall, ...]
     attempt: RunningAttempt | None
+    deliveries: list[object] = []
 
     def note_failure(self, error: Exception, started: float) -> None:
         """Prepare an exception of the callback, which began at `started` by `time.perf_counter`, for the protocol."""

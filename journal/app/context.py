@@ -16,9 +16,12 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
+from journal._codec.keys import encode_key
 from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
+from journal._runtime.singleflight import current_scope
+from journal._store import digest
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
@@ -253,6 +256,20 @@ def caller_root(session: Session) -> int:
         return 0
     job = current.execution.job
     return job.root or job.operation
+
+
+def new_message_id(execution: Execution | None, target: tuple[str, ...]) -> str | None:
+    """Return an ID for a message to `target`, which a replay or a retry gets again. Return `None` outside a job.
+
+    `execution` is that of the calling handler, and `None` in an effect or step.
+    """
+    if execution is not None:
+        return f"{digest(execution.key).hex()}/{execution.count_use(('delivery', *target))}"
+    current, call, scope = _current.get(), outer_call.get(), current_scope.get()
+    if current is None or call is None or scope is None:
+        return None
+    scope.deliveries.append(target)
+    return f"{digest(current.execution.key + encode_key(call[1])).hex()}/{call[0]}/{scope.deliveries.count(target)}"
 
 
 def require_job(opener: SessionOpener, method: str) -> JobScope:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from journal import App
+from journal import App, NotPerformed
 from tests.support.postgres import connect
 from tests.support.service import BY, Site, status
 
@@ -77,6 +77,30 @@ def test_equal_messages_without_ids_from_several_jobs_all_arrive(site: Site, app
     vote.submit_all((str(number), 0) for number in range(3))
     site.run()
     assert job.result(0) == [1, 1, 1, None]
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_messages_without_ids_from_retried_calls_of_several_jobs_arrive_once(site: Site, app: App, kind: str) -> None:
+    @app.handler
+    def tally(_: int) -> list[Any]:
+        return [app.wait_for("vote", timeout=999, default=None) for _ in range(5)]
+
+    @getattr(app, kind)
+    def vote_twice(voter: str) -> None:
+        tally.job("all").deliver("vote", 1)
+        tally.job("all").deliver("vote", 1)
+        if voter not in site.done:
+            site.done.append(voter)
+            raise NotPerformed("try again")
+
+    @app.handler
+    def vote(voter: str) -> None:
+        vote_twice(voter)
+
+    job = tally.submit(0, id="all")
+    votes = vote.submit_all((voter, voter) for voter in ("ann", "ben"))
+    site.run()
+    assert [each.result(0) for each in (job, *votes)] == [[1, 1, 1, 1, None], None, None]
 
 
 @pytest.mark.parametrize("after,expected", [(59, ["yes", None]), (60, [None, "yes"]), (61, [None, "yes"])])
