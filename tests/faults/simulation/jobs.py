@@ -20,7 +20,7 @@ from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.recipients import Recipient
 from tests.faults.simulation.scheduler import STEPS_PER_MONOTONIC_SECOND, pause
 from tests.faults.simulation.simulation import EFFECT_ERRORS, Events, Simulation
-from tests.faults.simulation.waits import Waits, children_of
+from tests.faults.simulation.waits import Waits, children_of, is_unread
 from tests.support.stubs import Boom
 
 FINISHED: Final = ("completed", "cancelled")
@@ -143,6 +143,8 @@ class JobSimulation(Simulation):
 
         def check(is_delivered: bool) -> None:
             first = self._event(order)
+            if not is_delivered and self.was_left_unread(order, "approval"):
+                return
             self.check(is_delivered == (first == value) and (first or self.is_finished(order)), "wrong deliver", order)
 
         self.change(order, methodcaller("deliver", "approval", value), check)
@@ -167,6 +169,10 @@ class JobSimulation(Simulation):
     def order_of(self, record: CallRecord | MessageRecord) -> Any:
         return self.audit.log[int.from_bytes(record.job[:8]) - 1].record.op_id
 
+    def was_left_unread(self, order: str, name: str, event_id: str | None = None) -> bool:
+        marks = (row.record for row in self.audit.rows(MessageRecord) if is_unread(row.record))
+        return any((self.order_of(mark), mark.name, mark.id) == (order, name, event_id) for mark in marks)
+
     def _event(self, order: str) -> Any:
         events = (row.record for row in self.audit.rows(MessageRecord) if row.record.name == "approval")
         values = (event.value for event in events if self.order_of(event) == order)
@@ -181,6 +187,10 @@ class JobSimulation(Simulation):
         if isinstance(record, JobRecord):
             self.log(f"{process} sets job {record.op_id} to {record.status} ({record.reason}) at {row.position}")
             self._check_job(process, record, self.job(record.op_id))
+        elif isinstance(record, MessageRecord) and is_unread(record):
+            order = self.order_of(record)
+            self.log(f"{process} marks the event {record.name!r} of job {order} as unread")
+            self.check(self.is_finished(order), "unread event of an unfinished job", order)
         elif isinstance(record, MessageRecord):
             order = self.order_of(record)
             self.log(f"{process} writes the event {record.value!r} of job {order}")
@@ -256,7 +266,8 @@ class JobSimulation(Simulation):
         for name, value in seen.items():
             self.check(self._acted_on.setdefault((order, name), value) == value, "replay differs", order, name, value)
             if name == "approval":
-                self.check(value == self._event(order), "job saw a wrong event", order)
+                was_late = value == "expired" and not self.waits.count_in_time(order, "approval")
+                self.check(value == self._event(order) or was_late, "job saw a wrong event", order)
             elif name == "messages":
                 self.waits.check_messages(order, value)
             elif name == "children":

@@ -26,6 +26,11 @@ def children_of(order: str) -> list[str]:
     return [f"{order}a", f"{order}b"]
 
 
+def is_unread(message: MessageRecord) -> bool:
+    """Return whether a record shows that a job has finished without reading an earlier message."""
+    return message.value is None and message.error is not None
+
+
 class Waits:
     """The handler's code for the calls "messages" and "children", the operator's, and the checks."""
 
@@ -67,6 +72,8 @@ class Waits:
 
         def check(is_delivered: bool) -> None:
             is_stored = message in self._delivered(order, name)
+            if not is_delivered and sim.was_left_unread(order, name, message):
+                return
             sim.check(is_delivered == is_stored and (is_stored or sim.is_finished(order)), "wrong deliver", order)
 
         sim.change(order, methodcaller("deliver", name, message, id=message), check)
@@ -91,7 +98,17 @@ class Waits:
     def _delivered(self, order: str, name: str) -> dict[str, int]:
         """Return the position of each ID's value, in log order."""
         rows = (row for row in self.sim.audit.rows(MessageRecord) if row.record.name == name and row.record.id)
-        return {row.record.id: row.position for row in rows if self.sim.order_of(row.record) == order}
+        return {
+            row.record.id: row.position for row in rows if self.sim.order_of(row.record) == order and row.record.value
+        }
+
+    def count_in_time(self, order: str, name: str, *pending: CallRecord) -> int:
+        """Count the values that came before the deadline of a job's last wait for them, which may be `pending`."""
+        sim = self.sim
+        calls = (row.record for row in sim.audit.rows(CallRecord) if row.record.name == name)
+        deadline = [call.due_at for call in (*calls, *pending) if sim.order_of(call) == order][-1]
+        values = (row.record for row in sim.audit.rows(MessageRecord) if row.record.name == name and row.record.value)
+        return sum(sim.order_of(value) == order and (deadline is None or value.at < deadline) for value in values)
 
     def _count_taken(self, order: str) -> int:
         calls = (row.record for row in self.sim.audit.rows(CallRecord) if row.record.name == "message")
@@ -105,12 +122,12 @@ class Waits:
     def check_record(self, owner: int, row: Row) -> None:
         """Check a record that a process has committed."""
         sim, record = self.sim, row.record
-        if type(record) is MessageRecord and record.id:
+        if type(record) is MessageRecord and record.id and not is_unread(record):
             order = sim.order_of(record)
             sim.check(record.id not in self._delivered(order, record.name), "message was stored twice", order)
         elif type(record) is CallRecord and (record.name, record.answer) == ("message", ()):
             order = sim.order_of(record)
-            is_empty = len(self._delivered(order, "message")) == self._count_taken(order)
+            is_empty = self.count_in_time(order, "message", record) <= self._count_taken(order)
             was_expired = record.previous and sim.audit.log[record.previous - 1].record.answer == ()
             sim.check(is_empty or was_expired, "wait expired despite a message", order)
         elif type(record) is OperationRecord and record.op_id in children_of(record.op_id[0]):
