@@ -43,6 +43,16 @@ if TYPE_CHECKING:
 SETTLED: Final = (ACCEPTED, UNCERTAIN)
 
 
+def _first_remembered(events: list[EffectEntry], window: float | None) -> EffectEntry:
+    """Return the intent at which an idempotency window starts. Refusals that are a whole window old do not count."""
+    first = next(event for event in events if event.phase is INTENT)
+    for index, event in enumerate(events[1:], 1):
+        is_forgotten = window and event.at - events[index - 1].at >= window * SECOND
+        if event.phase is INTENT and is_forgotten and not is_open(events[:index]):
+            first = event
+    return first
+
+
 class Audit:
     """Checks every record, run and lookup of one simulation."""
 
@@ -147,7 +157,7 @@ class Audit:
             return "permanent failure was replaced without an operator"
         if phase is INTENT:
             window = self.sim.recipients[key].window
-            first = next(event for event in (*history, entry) if event.phase is INTENT)
+            first = _first_remembered([*history, entry], window)
             is_repeatable = entry.guarantee is not AT_MOST_ONCE and (
                 not window or entry.at < first.at + window * SECOND
             )
