@@ -606,11 +606,14 @@ def test_stream_with_expired_jobs_can_be_inspected_and_erased(shop: Shop) -> Non
 # Batches
 
 
-def test_large_jobs_are_deleted_in_several_writes(open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("weight_max", [20, 1], ids=["several jobs are too heavy", "one call is too heavy"])
+def test_large_jobs_are_deleted_in_several_writes(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch, weight_max: int
+) -> None:
     for module in (deletion, expiry):
         monkeypatch.setattr(module, "ROWS_PER_PREFIX_MAX", 3)
     for module in (deletion, retention):
-        monkeypatch.setattr(module, "WEIGHT_MAX", 20)
+        monkeypatch.setattr(module, "WEIGHT_MAX", weight_max)
     shop = open_shop()
     orders = shop.handler(lambda order: [shop.mail(10 * order + number) for number in range(7)])
     orders.submit_all((str(order), order) for order in range(3))

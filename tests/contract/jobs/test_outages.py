@@ -137,6 +137,31 @@ def test_effect_runs_if_its_lookup_after_a_restore_fails_only_once(site: Site, a
 
 
 @pytest.mark.lmdb
+def test_effect_that_was_only_looked_up_after_a_restore_does_not_run_on_another_path(
+    site: Site, app: App, tmp_path: Path
+) -> None:
+    reserve, has_stock = site.effect("reserve", idempotent=True), Stub(True, False)
+    charge = site.effect("charge", grace=0, limit=app.limit("provider", rate=(1, 60)))
+    charge.reconcile(lambda: None)
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        if has_stock():
+            reserve()
+        charge()
+
+    job = fulfil.submit(1, id="a")
+    app.journal.backup(tmp_path / "backup")
+    restore(site, tmp_path / "backup")
+    app.journal.confirm_restored()
+    site.recover()
+    assert status(job) == ("waiting", "limit")  # The lookup has used up the rate.
+
+    site.run()
+    assert (status(job), site.done) == (("parked", "diverged"), ["reserve"])
+
+
+@pytest.mark.lmdb
 @pytest.mark.parametrize("has_happened", [False, True])
 def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
     site: Site, app: App, tmp_path: Path, has_happened: bool
@@ -153,6 +178,7 @@ def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
 
     restore(site, tmp_path / "backup")
     site.recover()
+    assert (status(job) == COMPLETED) == has_happened
     app.journal.confirm_restored()
     site.run()
     assert (status(job), len(times)) == (COMPLETED, 1)

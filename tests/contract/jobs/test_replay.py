@@ -329,6 +329,40 @@ def test_patch_may_be_removed_while_a_job_is_in_its_wait(site: Site) -> None:
     assert (status(job), site.done) == (COMPLETED, ["pay"])
 
 
+def test_code_that_keeps_a_patch_may_drop_the_wait_after_it(site: Site) -> None:
+    for asks in (True, False):
+        app = site.deploy()
+        pay = site.effect("pay")
+
+        @app.handler
+        def payout(order: int) -> None:
+            if app.patched("approval") and asks:
+                app.wait_for("approval", timeout=60)
+            pay()
+
+        job = payout.submit(1, id="a")
+        site.recover(after=60)
+
+    assert (status(job), site.done) == (COMPLETED, ["pay"])
+
+
+def test_wait_that_has_ended_ignores_a_timeout_that_the_code_has_gained(site: Site) -> None:
+    for seconds_left in (None, -30):
+        app = site.deploy()
+
+        @app.handler
+        def payout(order: int) -> Any:
+            verdict = app.wait_for("approval", timeout=seconds_left)
+            app.sleep("cooling off", 60)
+            return verdict
+
+        job = payout.submit(1, id="a")
+        job.deliver("approval", "yes", id="1")
+        site.recover(after=60)
+
+    assert job.result(0) == "yes"
+
+
 def test_operator_may_let_old_code_go_around_a_patched_wait(site: Site) -> None:
     release_with_approval(site, "new").submit(1, id="a")
     site.recover()

@@ -36,6 +36,20 @@ def test_repeatable_coroutine_is_cancelled_and_retried(site: Site, app: App, kin
     assert job.result(0) == "feed"
 
 
+def test_run_timeout_does_not_prove_that_an_effect_was_not_performed(site: Site, app: App) -> None:
+    @app.effect(idempotent=True, run_timeout=0.02, not_performed=OSError, retry=Retry(attempts=1), on_exhausted="raise")
+    async def charge() -> None:
+        await asyncio.Event().wait()
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await charge()
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert status(job) == ("parked", "uncertain")
+
+
 def test_step_does_not_inherit_the_time_limit_of_the_app(site: Site) -> None:
     app = site.deploy(run_timeout=0.001)
 
