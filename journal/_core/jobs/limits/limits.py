@@ -16,7 +16,7 @@ woken, so it makes its own reservation once no job is before it.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -298,13 +298,14 @@ class LimitStates:
         rows = first_rows(self._reader, prefix, limit)
         self.load(key for row in rows for key in row.record.awaited_limits)
         runnable = self._runnable({row.record.handler for row in rows})
-        for row in rows:
+        for index, row in enumerate(rows):
             if count.room() <= 0:
                 return
             job = keys.key_of(row.record)
             if job in self._jobs:
                 continue
             if row.record.handler in runnable:
+                self._reclaim_room(row.record, rows[index + 1 :])
                 self._jobs[job] = self._grant(count, row)
             else:
                 self._jobs[job] = change(row, "wake", self._now)
@@ -330,6 +331,14 @@ class LimitStates:
         for job in jobs:
             if job.status in (*FINISHED, "parked") or not (job.owner or job.handler in runnable):
                 del count.reservations[keys.key_of(job)]
+
+    def _reclaim_room(self, job: JobRecord, behind: Sequence[Row[JobRecord]]) -> None:
+        """Take back room that jobs further down a line have reserved, if a job's own reservation has expired."""
+        for count in self.load(job.awaited_limits):
+            for row in reversed(behind):
+                if count.room(keys.key_of(job)) > 0:
+                    break
+                count.reservations.pop(keys.key_of(row.record), None)
 
     def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:
         """Wake the first job in line for `count`, or move it to the line of another count that it needs."""

@@ -275,7 +275,7 @@ class Rules:
 
     def _scopes(self, callee: Callee, customer: str, job: str) -> set[object]:
         """Return the things whose hold delays a call."""
-        own = callee.name, customer if callee.is_once_per_customer else job
+        own = callee.name, customer if callee.is_once_per_customer and not callee.is_step else job
         return {*self._counts(callee.limits, customer)} or {own}
 
     def _live_requests(self) -> list[Request]:
