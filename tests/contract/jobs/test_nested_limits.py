@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from journal import App, Retry
+from journal import App, Retry, RetryAfter
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
@@ -56,6 +56,29 @@ def test_inner_call_waits_in_place_for_another_limit_and_uses_no_attempt(site: S
     jobs = pay.submit_all([("1", "ann"), ("2", "bob")])
     site.run()
     assert ([job.result(0) for job in jobs], site.done) == (["cus_ann", "cus_bob"], ["ann", "bob"])
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+@pytest.mark.parametrize("refusals,hours,ending", [(1, [0, 12], "completed"), (9, [0, 12, 24], "parked")])
+def test_call_inside_an_effect_waits_after_retry_after_for_up_to_a_day(
+    site: Site, app: App, kind: str, refusals: int, hours: list[int], ending: str
+) -> None:
+    start = site.clock()
+
+    def create_customer(user: str) -> None:
+        site.done.append((site.clock() - start) // (3600 * 10**9))
+        if len(site.done) <= refusals:
+            raise RetryAfter(12 * 3600)
+
+    create = getattr(app, kind)(once_per=lambda user: user)(create_customer)
+
+    @app.effect
+    def charge(user: str) -> None:
+        create(user)
+
+    job = app.handler(name="pay")(lambda user: charge(user)).submit("ann", id="1")
+    site.run()
+    assert (job.info().status, site.done) == (ending, hours)
 
 
 def test_inner_calls_use_the_shared_slot_one_at_a_time(site: Site, app: App) -> None:

@@ -22,7 +22,7 @@ from journal._core.jobs.limits.limits import (
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
 from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
-from journal._core.requests import Read, Steps, Suspended
+from journal._core.requests import Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
@@ -83,7 +83,7 @@ class Permit:
         self.since = since
         self.was_delayed = False
         self._app = app
-        self._spec = spec
+        self.spec = spec
         self._key = key
         self._arguments = arguments
         self._job, self._priority = b"", 0
@@ -109,25 +109,29 @@ class Permit:
             return [caller, *caller.callers()]
         return caller.callers()
 
+    def is_inside_effect(self) -> bool:
+        """Return whether one of the callers is an effect."""
+        return any(caller.spec.kind == "effect" for caller in self.callers())
+
     def counts(self) -> tuple[bytes, ...]:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
         if self._counts:
             return self._counts
-        if self._spec.limits:
-            self._counts = counts_for(self._app.ctx, self._spec.limits, self._arguments())
+        if self.spec.limits:
+            self._counts = counts_for(self._app.ctx, self.spec.limits, self._arguments())
         else:
-            self._counts = (keys.call_count_key(self._spec.name, self._key),)
+            self._counts = (keys.call_count_key(self.spec.name, self._key),)
         return self._counts
 
     def guards(self) -> dict[bytes, int] | None:
         """Return the guards under which an effect may start without reading anything, if that is worth a try."""
-        if self._spec.limits or self.was_delayed:
+        if self.spec.limits or self.was_delayed:
             return None
-        return {keys.pause_key("effect", self._spec.name): 0, LIMITS + self.counts()[0]: 0}
+        return {keys.pause_key("effect", self.spec.name): 0, LIMITS + self.counts()[0]: 0}
 
     def check_line(self) -> Steps[None]:
         """Raise `Delayed` if a job's new call would only find that other jobs are waiting. That needs no commit."""
-        if self.since or not self._job or not self._spec.limits:
+        if self.since or not self._job or not self.spec.limits:
             return
         self.since, first = self._app.ctx.now(), self.counts()[0]
         if (yield Read(partial(has_just_joined, count=first, priority=self._priority, since=self.since), basis=set())):
@@ -144,7 +148,7 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
-            pause_key = keys.pause_key("effect", self._spec.name)
+            pause_key = keys.pause_key("effect", self.spec.name)
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
@@ -183,7 +187,30 @@ class Permit:
                 return True
         return count.free_slots() > 0
 
-    def note_nested_wait(self, awaited: bytes) -> Steps[None]:
+    def wait_in_place(self, awaited: bytes | None, retry_at: int | None, pause: Pause, started: float) -> Steps[None]:
+        """Pause a nested call that was refused at the monotonic time `started`, until another try is worth a commit."""
+        app = self._app
+
+        def is_unchanged(reader: Reader) -> bool:
+            if not (awaited and retry_at):
+                return False
+            (count,) = LimitStates(reader, app.ctx.now(), app).load([awaited])
+            return count.next_start_at() == retry_at
+
+        if retry_at:
+            app.on_nested_wait(retry_at)
+        elif awaited:
+            yield from self._note_nested_wait(awaited)
+        while True:
+            yield pause
+            now = app.ctx.monotonic()
+            for caller in self.callers():
+                caller.waited_seconds += now - started
+            started = now
+            if not (yield Read(is_unchanged, basis=set())):
+                return
+
+    def _note_nested_wait(self, awaited: bytes) -> Steps[None]:
         """Record that the callers keep their slots until a count has room. Raise `RuntimeError` if it needs those."""
         app = self._app
         held: dict[bytes, int] = {}
@@ -195,7 +222,7 @@ class Permit:
         def note(counts: LimitStates) -> None:
             for key in counts.awaited_through(awaited):
                 if key in held:
-                    raise _opposite_orders(self._spec, awaited, key)
+                    raise _opposite_orders(self.spec, awaited, key)
             for count in counts.load(held):
                 count.nested_waits.add((app.ctx.store.owner, held[count.key], awaited))
 
@@ -205,7 +232,7 @@ class Permit:
     def take(self) -> Steps[None]:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
         read_hold = Read(lambda reader: reader.get([LIMITS + self.counts()[0]])[0], basis=set())
-        if self._spec.limits or (yield read_hold):
+        if self.spec.limits or (yield read_hold):
             yield from self.check_line()
             take = self.taker(self._app.ctx.now(), checks_pause=False)
             yield Decision(lambda reader, _: take(reader))
@@ -274,7 +301,7 @@ class Permit:
 
     def hold(self, error: RetryAfter) -> Steps[None]:
         """Delay the callers of the call's `by` values, or else of all its counts, as the provider has asked."""
-        if self._spec.limits and is_nested(error):  # The inner call has held its own counts, which may be narrower.
+        if self.spec.limits and is_nested(error):  # The inner call has held its own counts, which may be narrower.
             return
         wanted = [count for count in self.counts() if not is_shared(count)] or self.counts()
         until = self._app.ctx.now() + nanoseconds(error.delay)

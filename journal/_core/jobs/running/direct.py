@@ -20,14 +20,14 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import AppCall, AttemptRefused, Failure, is_permanent
+from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, Failure, is_permanent
 from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
-from journal._support import redaction
+from journal._support import marks, redaction
 
 T = TypeVar("T")
 
@@ -47,12 +47,25 @@ def link_nested(ctx: Context, spec: CallSpec, encoded_key: bytes, outer: tuple[s
 
 
 def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
-    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`, unless it is nested."""
+    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`, unless it is nested.
+
+    Inside an effect, a call also waits after its own `RetryAfter`, which would leave that effect's outcome unknown.
+    """
     pause, endless_pause = Pause(interval_seconds=POLL_SECONDS), Pause(math.inf, POLL_SECONDS)
+    throttled_for = 0
     while True:
         started = app.ctx.monotonic()
         try:
             return (yield from permit.releasing(attempt()))
+        except CallbackError as wrapper:
+            error = wrapper.error
+            if not isinstance(error, errors.RetryAfter) or marks.is_nested(error):
+                raise
+            if not permit.is_inside_effect() or throttled_for >= THROTTLED_NS_MAX:
+                raise
+            throttled_for += nanoseconds(error.delay)
+            yield from permit.hold(error)
+            name, retry_at, count = spec.name, None, None
         except Delayed as delayed:
             permit.was_delayed = True
             name, retry_at, count = delayed.limit_name() or spec.name, delayed.retry_at, delayed.count
@@ -65,17 +78,14 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
             if changed:
                 app.on_change()
                 continue
-        if callers and retry_at:
-            app.on_nested_wait(retry_at)
-        elif callers and count:
-            yield from permit.note_nested_wait(count)
+        if callers:
+            yield from permit.wait_in_place(count, retry_at, endless_pause, started)
+            continue
         try:
-            yield endless_pause if callers else pause
+            yield pause
         except DeadlineError:
             yield from permit.give_up_place()
             raise errors.LimitExceededError(name, retry_at) from None
-        for caller in callers:
-            caller.waited_seconds += app.ctx.monotonic() - started
 
 
 def _store_failure(recorder: Recorder, call: CallRecord, permit: Permit, failure: Failure) -> Steps[None]:
@@ -129,6 +139,7 @@ class DirectCall(AppCall):
             raise
 
     def _attempt(self) -> Steps[Row[EffectEntry]]:
+        self.failure = None
         state = yield self.call.read_state()
         mark = self._restore
         if mark is not None and (state is None or (state.position <= mark.head and not is_open(state))):

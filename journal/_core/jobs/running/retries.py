@@ -26,7 +26,7 @@ from journal._support.marks import is_after_action, is_misuse, is_nested
 from journal._support.redaction import error_text
 from recovery.retry import Retry
 
-_THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
+THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 """`RetryAfter` uses no attempts, so a call is exhausted once its delays add up to this. Other waits do not count."""
 _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
     errors.EffectFailedError: "error",
@@ -239,7 +239,7 @@ class Budget:
     def after_retry_after(self, error: errors.RetryAfter, *, runs: int = 0, is_lookup: bool = False) -> dict[str, Any]:
         """Note a `RetryAfter`. If those before it add up to a day, use up the attempts or the lookups."""
         fields = self.counted(runs=runs)
-        if fields["throttled_for"] >= _THROTTLED_NS_MAX:
+        if fields["throttled_for"] >= THROTTLED_NS_MAX:
             fields["failed_lookups" if is_lookup else "runs"] = self._retry.attempts
         fields["throttled_for"] += nanoseconds(error.delay)
         return fields
