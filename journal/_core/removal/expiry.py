@@ -45,6 +45,7 @@ class Scope(msgspec.Struct):
         forget_cutoff: Whatever finished by this time needs no tombstone.
         unsettled: The encoded keys of the effects that need an operation, by its position or identity, once read.
         reused: The position of an operation whose ID is to be forgotten whatever its time, or 0.
+        descendants_max: How many descendants of one job to examine, or `None` for all.
     """
 
     ctx: Context
@@ -55,6 +56,7 @@ class Scope(msgspec.Struct):
     forget_cutoff: int
     unsettled: dict[object, set[bytes]] | None = None
     reused: int = 0
+    descendants_max: int | None = None
 
 
 class _Stream(msgspec.Struct, frozen=True):
@@ -139,9 +141,10 @@ class Expiry:
         return job.handler in self._scope.handlers or job.handler not in self._handlers
 
     def _without_awaited(self, rows: list[Job]) -> list[Job]:
-        """Return the jobs that no active job has submitted, enqueued or waited for."""
+        """Return the jobs that no active job has submitted, enqueued or waited for, or needs as its ancestor."""
         deletion = self._deletion
-        deletion.read(listed=[prefix for row in rows for prefix in needed.user_prefixes(row.record)])
+        children = [keys.CHILDREN + key_of(row.record) for row in rows]
+        deletion.read(listed=children + [prefix for row in rows for prefix in needed.user_prefixes(row.record)])
         users = {row.position: needed.user_keys(row.record, deletion.keys) for row in rows}
         deletion.read(keys=chain(*users.values()))
         free = []
@@ -150,7 +153,12 @@ class Expiry:
             is_complete = len(found) < ROWS_PER_PREFIX_MAX
             if is_complete and not any(user and needed.is_active(user.record) for user in found):
                 free.append(row)
-        return free
+        return [row for row in free if not self._is_needed_by_descendants(row.record)]
+
+    def _is_needed_by_descendants(self, job: JobRecord) -> bool:
+        if not self._deletion.keys(keys.CHILDREN + key_of(job)):
+            return False
+        return needed.is_needed_by_descendants(self._deletion.reader, job, self._scope.descendants_max)
 
     def _pass_on_children(self, ancestors: dict[bytes, bytes]) -> None:
         """Link the children of deleted jobs to an ancestor that stays. `ancestors` has that of each job so far."""

@@ -105,6 +105,18 @@ def find_active_user(reader: Reader, job: JobRecord) -> JobRecord | None:
     return next(filter(is_active, _read_jobs(reader, users)), None)
 
 
+def is_needed_by_descendants(reader: Reader, job: JobRecord, limit: int | None) -> bool:
+    """Return whether a job has an active child or, if it has no parent, any active descendant.
+
+    So a tree can be cancelled through its first job, and an endless chain keeps only two finished ones. If there are
+    more than `limit` jobs to examine, the answer is yes until enough of them have been deleted.
+    """
+    jobs = reading.descendants_of(reader, job)
+    if job.parent:
+        jobs = (row.record for row in reading.children_of(reader, key_of(job)) if row.record.parent == key_of(job))
+    return any(number == limit or is_active(each) for number, each in enumerate(jobs))
+
+
 # Operations
 
 

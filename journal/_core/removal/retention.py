@@ -26,6 +26,8 @@ from journal.errors import JournalFullError
 
 BATCH_ROWS_MAX: Final = 128
 """Jobs per write. A batch takes about 20 round trips."""
+_DESCENDANTS_MAX: Final = 128
+"""A job with more descendants is deleted after them, so that a pass never has to go through a large tree."""
 _PAUSE_SECONDS_PER_KEPT_ROW: Final = 0.02
 """The pause between full passes, for each row that one has read in vain. Reading a row takes 1% of this."""
 _TOMBSTONE_RECORD_ROWS: Final = 8
@@ -66,7 +68,7 @@ class Retention:
     ) -> None:
         self._ctx = ctx
         self._periods = periods
-        self._new_scope = partial(Scope, ctx, handlers, callees, has_reducer)
+        self._new_scope = partial(Scope, ctx, handlers, callees, has_reducer, descendants_max=_DESCENDANTS_MAX)
         self._scans: deque[_Scan] = deque()
         self._size = BATCH_ROWS_MAX
         self._cutoff = -1

@@ -219,6 +219,45 @@ def test_cancel_reaches_descendants_of_deleted_jobs(app: App, clock: ManualClock
     assert len(log) == 6
 
 
+def test_first_job_of_an_endless_chain_stays_until_the_chain_is_cancelled(app: App, clock: ManualClock) -> None:
+    @app.handler
+    def daily(day: int) -> None:
+        app.sleep("day", DAY)
+        daily.submit(day + 1, id=str(day + 1))
+
+    first = daily.submit(0, id="0")
+    fast_forward(app, clock, until=5.5 * DAY)
+    assert sorted(job.id for job in app.jobs()) == ["0", "4", "5"]
+
+    assert first.cancel(children=True)
+    clock.advance(2 * DAY)
+    app.recover()
+    assert list(app.jobs()) == []
+
+
+@pytest.mark.parametrize("is_child", [False, True])
+def test_id_is_not_forgotten_while_a_child_is_unfinished(app: App, clock: ManualClock, is_child: bool) -> None:
+    @app.handler
+    def remind(name: str) -> None:
+        app.wait_for("due")
+
+    @app.handler
+    def order(name: str) -> None:
+        remind.submit(name, id=name)
+
+    @app.handler
+    def checkout(name: str) -> None:
+        order.submit(name, id=name)
+
+    (checkout if is_child else order).submit("a", id="a")
+    app.recover()
+    clock.advance(100 * DAY)
+    app.recover()
+
+    assert order.submit("a", id="a").cancel(children=True)
+    assert [job.status for job in app.jobs(handler="remind")] == ["cancelled"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("days", [1, 6.5])
 def test_children_of_a_reused_id_run_even_if_they_ended_later(app: App, clock: ManualClock, days: float) -> None:
@@ -253,14 +292,18 @@ def test_jobs_that_submit_each_other_end_after_one_id_is_forgotten(app: App, clo
 
     @app.handler
     def visit(page: str) -> None:
-        if page == "a":
+        if page == "start":
+            visit.submit("a", id="a")
+        elif page == "a":
             log.append(page)
+            visit.submit("link", id="link")
+        elif page == "link":  # Retention keeps this job and the first while "b" is unfinished, but not "a".
             visit.submit("b", id="b")
         elif page == "b":
             app.sleep("slow", 2 * WEEK)
             visit.submit("a", id="a")
 
-    visit.submit("a", id="a")
+    visit.submit("start", id="start")
     for _ in range(6):
         app.recover()
         clock.advance(WEEK)

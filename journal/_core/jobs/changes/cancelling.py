@@ -9,7 +9,6 @@ are part of its cleanup, so they are spared.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -61,7 +60,7 @@ class Walk:
         self.is_done = False
         self._ctx = ctx
         self._root = root
-        self._jobs = _descendants(ctx.store, root)
+        self._jobs = reading.descendants_of(ctx.store, root)
         self._has_found = False
 
     def advance(self) -> Steps[None]:
@@ -73,20 +72,10 @@ class Walk:
             self._has_found = True
             self.count += yield from change_all(ctx, targets, partial(_cancel_below, root))
         elif not jobs and self._has_found:
-            self._jobs, self._has_found = _descendants(ctx.store, root), False
+            self._jobs, self._has_found = reading.descendants_of(ctx.store, root), False
         elif not jobs:
             yield Decision(partial(_unmark, key_of(root), ctx.now()))
             self.is_done = True
-
-
-def _descendants(reader: Reader, root: JobRecord) -> Iterator[JobRecord]:
-    levels = [reading.children_of(reader, key_of(root))]
-    while levels:
-        if row := next(levels[-1], None):
-            yield row.record
-            levels.append(reading.children_of(reader, key_of(row.record)))
-        else:
-            levels.pop()
 
 
 def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader) -> Write:

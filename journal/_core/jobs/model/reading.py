@@ -334,6 +334,17 @@ def children_of(reader: Reader, parent: bytes) -> Iterator[Row[JobRecord]]:
         yield from filter(None, find_jobs(reader, names))
 
 
+def descendants_of(reader: Reader, root: JobRecord) -> Iterator[JobRecord]:
+    """Yield the descendants of a job that retention has kept, each before its own."""
+    levels = [children_of(reader, key_of(root))]
+    while levels:
+        if row := next(levels[-1], None):
+            yield row.record
+            levels.append(children_of(reader, key_of(row.record)))
+        else:
+            levels.pop()
+
+
 def read_ancestor(reader: Reader, job: JobRecord) -> JobRecord | None:
     """Read a job's parent or, if retention has deleted that, the nearest ancestor that it has kept."""
     parent, submission = reader.get([JOBS + job.parent, keys.submission_key(job.stream, job.epoch, job.op_id)])
