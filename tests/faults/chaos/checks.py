@@ -84,7 +84,9 @@ class Checks:
         for entry in self._attempts[job.id]:
             if entry.request.started_at < job.not_before - TOLERANCE_SECONDS:
                 yield f"{entry.request.key} started before its job was due"
-            if entry.request.started_at > job.cancelled_at and not entry.request.key.endswith("/undo"):
+            # A job with a cleanup first finishes an effect that may have happened.
+            is_cleanup = job.handler == "trip" and (entry.request.key.endswith("/undo") or entry.request.number > 1)
+            if entry.request.started_at > job.cancelled_at and not is_cleanup:
                 yield f"{entry.request.key} started after its job was cancelled"
         charges, mails = self.deliveries.get(f"{job.id}/charge"), self.deliveries.get(f"{job.id}/mail")
         if charges and mails and mails[0].request.started_at < charges[0].arrived_at + service.SLEEP:

@@ -26,6 +26,7 @@ class Request(msgspec.Struct, frozen=True):
         reference: The idempotency key, by which the provider deduplicates and looks up.
         started_at: The recorded time of the attempt's intent.
         expires_at: After this time the request is refused, which is the promise behind `run_timeout` and `grace`.
+        number: That of the attempt, from 1.
     """
 
     action: str
@@ -36,6 +37,7 @@ class Request(msgspec.Struct, frozen=True):
     started_at: float = 0
     expires_at: float = float(2**40)
     is_idempotent: bool = False
+    number: int = 1
 
 
 class Reply(msgspec.Struct, frozen=True):

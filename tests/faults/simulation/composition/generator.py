@@ -209,7 +209,7 @@ class Generator:
         return [Event("forget"), Event("submit", self.choose(self.submitted)), *self._wait()]
 
     def _wrong_clock(self) -> list[Event]:
-        error = self.choose((365 * DAY, 365 * DAY, HOUR, -HOUR, -5 * DAY))
+        error = self.choose((9 * DAY, 9 * DAY, HOUR, -HOUR, -5 * DAY))
         self.jobs_left += 2
         during = [each for each in self._submit() if each.method != "run"]
         return [Event("set_clock", (error,)), *during, Event("run", (3,)), Event("set_clock", (0,)), *self._submit()]

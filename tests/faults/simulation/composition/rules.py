@@ -37,6 +37,8 @@ PATIENCE_SECONDS: Final = 2
 """Work that could start does so within this time. It takes a poll to wake a job, and another to claim it."""
 NOTICE_SECONDS: Final = 6
 """Within this time, workers notice that another has died, and capacity that was set aside for a job is used or free."""
+CORRECTION_SECONDS: Final = 30
+"""A rate that a wrong clock has counted is corrected when a worker next has a slot for its jobs, which is this soon."""
 
 Count = tuple[Limit, str]
 """A limit, and the customer if it is by customer."""
@@ -154,6 +156,8 @@ class Rules:
     def note_deployment(self) -> None:
         world = self.world
         self._disturbed_at = world.time if world.time > 1 else -math.inf
+        if self.application.kills:  # A worker may have died before it could store a `RetryAfter`.
+            self._lifted.update(self._holds)
         if any(process.release.has_schedule for process in world.workers):
             if self._undeclared_since is not None and world.time - self._undeclared_since > DAY + HOUR:
                 self._afresh_at = world.wall()
@@ -314,7 +318,7 @@ class Rules:
 
     def _calm_since(self) -> float:
         killed_at = self._disturbed_at if self.application.kills else -math.inf
-        return max(self._stepped_at, self.world.stalled_until or -math.inf, killed_at)
+        return max(self._stepped_at + CORRECTION_SECONDS, self.world.stalled_until or -math.inf, killed_at)
 
     def _is_open(self, callee: Callee, job: Job) -> bool:
         """Return whether nothing but a limit keeps a call from starting."""
