@@ -81,6 +81,11 @@ def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
 def _notices(current: Status, limit: int | None) -> Iterator[str]:
     for name in [each.name for each in current.schedules if each.is_ahead][:limit]:
         yield f"Schedule {name!r} has run ahead of the clock. If the clock is right, run `journal resume handler {name}`."
+    for schedule in [each for each in current.schedules if each.blocked_by][:limit]:
+        yield (
+            f"Schedule {schedule.name!r} is held up by a job from the future. If the clock is right, run "
+            f"`journal cancel {schedule.name} {schedule.blocked_by}`."
+        )
     if current.is_full:
         yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."
     if current.restore:

@@ -346,6 +346,8 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
         position: A version number that changes with each new job. `Admin.run_schedule` takes it as `expected_position`.
         is_ahead: Whether the times of more than the next hour already have jobs, because the clock is or was wrong. If
             it is right now, call `Admin.resume`.
+        blocked_by: With `overlap=False`, the ID of a job that holds up the schedule and began to wait more than an hour
+            in the future, because the clock is or was wrong. If it is right now, cancel that job.
     """
 
     name: str
@@ -357,6 +359,7 @@ class ScheduleStatus(msgspec.Struct, _Response, frozen=True):
     is_late: bool
     position: int
     is_ahead: bool = False
+    blocked_by: str | None = None
 
 
 class RunningCall(msgspec.Struct, _Response, frozen=True):
@@ -404,7 +407,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
         at: When the overview was made, in nanoseconds since the Unix epoch.
         head: The number of the journal's newest record.
         needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `abandoned`, `duplicates`, `refused`,
-            `restore` and `is_full` is set, or a schedule `is_ahead`.
+            `restore` and `is_full` is set, or a schedule has `is_ahead` or `blocked_by`.
         pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
         waiting: The number of jobs that wait for something else, such as a time, a message or a retry.

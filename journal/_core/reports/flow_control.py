@@ -74,8 +74,9 @@ def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zon
     """Return the schedules, ordered by name."""
     records = schedules.read_schedules(reader)
     streams = get_all(reader, [STREAMS + schedules.stream_of(name).encode() for name in records])
+    heads = get_all(reader, [keys.GROUP_HEADS + keys.name_key(name) + keys.SCHEDULE_ORDER for name in records])
     found = []
-    for record, stream in zip(records.values(), streams.values(), strict=True):
+    for record, stream, head in zip(records.values(), streams.values(), heads.values(), strict=True):
         next_at = None
         if zone := find_zone(record.timezone):
             spec = ScheduleSpec(record.when, record.timezone, zone, missed="latest", overlap=True)
@@ -93,6 +94,7 @@ def schedule_statuses(reader: Reader, paused: Container[str], now: int, find_zon
             is_late=late_seconds > _LATE_SECONDS,
             position=stream.position if stream else 0,
             is_ahead=schedules.is_ahead(record, now),
+            blocked_by=schedules.future_job(head, now),
         )
         found.append(status)
     return found

@@ -63,7 +63,7 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         without_lookup = [name for name, effect in effects.items() if not effect.has_lookup]
         restore = UnconfirmedRestore(mark.incarnation, mark.at, sum(counts.values()), without_lookup)
     schedules = schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone)
-    ahead = [schedule for schedule in schedules if schedule.is_ahead]
+    ahead = [schedule for schedule in schedules if schedule.is_ahead or schedule.blocked_by]
     return Status(
         at=now,
         head=head,

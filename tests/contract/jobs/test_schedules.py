@@ -281,6 +281,25 @@ def test_schedule_resumes_after_a_clock_that_was_ahead_is_corrected(site: Site, 
     assert (hours(site), site.admin.status().needs_operator) == ([1, 2, 3], False)
 
 
+def test_job_that_sleeps_in_the_future_and_holds_up_its_schedule_is_reported(site: Site, app: App) -> None:
+    @app.schedule("@hourly", overlap=False)
+    def report(at: datetime) -> None:
+        app.sleep("work", 60)
+        site.done.append(at)
+
+    site.recover()
+    site.recover(after=30 * DAY)
+    assert not site.admin.status().needs_operator
+    site.clock.advance(-30 * DAY)
+    site.run(until=1.5 * HOUR)
+    status = site.admin.status()
+    assert status.needs_operator
+
+    report.job(status.schedules[0].blocked_by).cancel()
+    site.run(until=HOUR)
+    assert (hours(site), site.admin.status().needs_operator) == ([1, 2], False)
+
+
 def test_running_worker_follows_a_corrected_clock(site: Site, app: App) -> None:
     schedule(site, HOUR)
     with app.worker():

@@ -23,7 +23,7 @@ from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch, sequence_of
 from journal._core.requests import Context, Log, Read, Steps
 from journal._format import job_index as keys
-from journal._format.records import OperationRecord, ScheduleRecord, SubmissionRecord
+from journal._format.records import JobRecord, OperationRecord, ScheduleRecord, SubmissionRecord
 from journal._store import (
     PAGE_RECORDS,
     STREAMS,
@@ -78,6 +78,13 @@ def done_until(saved: ScheduleRecord, now: int) -> int:
 def is_ahead(saved: ScheduleRecord, now: int) -> bool:
     """Return whether the coming ticks have been created already. Only an operator can tell which clock was right."""
     return min(done_until(saved, now), saved.last_tick) > now + _AHEAD_NS
+
+
+def future_job(head: Row[JobRecord] | None, now: int) -> str | None:
+    """Return the ID of the job that has a schedule's turn, if it began to wait under a clock that was ahead."""
+    if head is None or head.record.status != "waiting" or head.record.at <= now + _AHEAD_NS:
+        return None
+    return head.record.op_id
 
 
 def _rewound(saved: ScheduleRecord, now: int) -> ScheduleRecord:
