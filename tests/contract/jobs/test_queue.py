@@ -193,6 +193,15 @@ def test_maximum_bounds_the_wait_of_a_stream_of_edits(site: Site) -> None:
     assert site.done == [2, 4]
 
 
+def test_debounced_handler_refuses_a_delay(site: Site) -> None:
+    index = recording(site, ordered_by=lambda _: 0, debounce=(5, 60))
+    index.submit("now", id="1")
+    with pytest.raises(ValueError, match="has debounce"):
+        index.submit("tomorrow", id="2", delay=timedelta(days=1))
+    site.run(until=60)
+    assert site.done == ["now"]
+
+
 def test_debounce_never_replaces_a_job_that_has_started(site: Site, app: App) -> None:
     @app.handler(ordered_by=lambda _: 0, debounce=0)
     def index(version: int) -> None:

@@ -119,6 +119,11 @@ class Submitter(msgspec.Struct, frozen=True):
         ]
 
     def _end_of(self, delay: Any) -> int:
+        if delay is not None and self.handler.debounce is not None:
+            raise ValueError(
+                f"handler {self.handler.name!r} has debounce, so a delayed job would hold up the jobs that it replaces; "
+                "omit delay, or delay a job of another handler that submits this one"
+            )
         now = self.ctx.now()
         end = 0 if delay is None else to_deadline(delay, "delay", now)
         return end if end > now else 0
