@@ -9,8 +9,6 @@ import contextlib
 import logging
 import re
 from collections.abc import Iterator
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
 from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
@@ -35,8 +33,6 @@ _PLAIN_TRANSPORTS: Final = (httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 """These report every transmission to the `trace` extension."""
 _TEST_TRANSPORTS: Final = (httpx.MockTransport, httpx.ASGITransport, httpx.WSGITransport)
 """These report nothing, but never repeat a request."""
-_RETRY_AFTER_SECONDS: Final = 5
-"""The pause after a 429 that names none. It spares the server, and is shorter than most rate limit windows."""
 _BODY_CHARS_MAX: Final = 200
 """Enough of a response for the reason of a refusal."""
 
@@ -185,7 +181,7 @@ class _Exchange:
         if not self._has_no_open_transmission(response.request, _PLAIN_TRANSPORTS + _TEST_TRANSPORTS):
             return
         if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
-            raise RetryAfter(_retry_seconds(response))
+            raise RetryAfter(response.headers.get("Retry-After"))
         message = f"{self.request.url.host} refused the request with status {response.status_code}"
         with contextlib.suppress(httpx.ResponseNotRead):
             body = mask_credentials(response.text[: 32 * _BODY_CHARS_MAX])  # A truncated secret might not be found.
@@ -232,13 +228,3 @@ def _copy(request: httpx.Request) -> httpx.Request:
 def _is_refusal(status: int) -> bool:
     # A proxy may answer 408 after it has forwarded the request, and 409 can mean that an earlier one is in progress.
     return httpx.codes.is_client_error(status) and status not in (httpx.codes.REQUEST_TIMEOUT, httpx.codes.CONFLICT)
-
-
-def _retry_seconds(response: httpx.Response) -> float:
-    value = response.headers.get("Retry-After", "")
-    if value.replace(".", "", 1).isdecimal():
-        return float(value)
-    with contextlib.suppress(ValueError, OverflowError):
-        due = parsedate_to_datetime(value)
-        return (due.replace(tzinfo=due.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
-    return _RETRY_AFTER_SECONDS

@@ -322,6 +322,23 @@ def test_shorter_retry_after_does_not_end_a_longer_one(site: Site) -> None:
     assert site.admin.status().limits[0].held_until == site.clock() + 60 * 10**9
 
 
+@pytest.mark.parametrize("header,seconds", [("30", 30), (None, 5)])
+def test_retry_after_accepts_a_raw_header(site: Site, app: App, header: str | None, seconds: int) -> None:
+    headers = [header]
+
+    @app.effect
+    def send() -> None:
+        if headers:
+            raise RetryAfter(headers.pop())
+
+    job = app.handler(name="webhook")(lambda _: send()).submit(1, id="1")
+    site.recover()
+    site.recover(after=seconds - 1)
+    assert status(job) == LIMITED
+    site.recover(after=1)
+    assert status(job) == COMPLETED
+
+
 def test_retry_after_holds_only_its_by_value(site: Site, app: App) -> None:
     answers = Stub(RetryAfter(30), None)
     limit = app.limit("customers", concurrency=5).by(lambda order: order[0])

@@ -142,10 +142,11 @@ def test_failing_function_parks_only_its_job_until_it_is_fixed(site: Site, optio
         assert list(map(status, jobs)) == [COMPLETED if is_fixed else ("parked", "invalid-operation"), COMPLETED]
 
 
-def test_priority_must_fit_into_64_bits(site: Site) -> None:
-    (job,) = submit_each(recording(site, priority=lambda number: number), 2**63)
+@pytest.mark.parametrize("priority", [2**63, -(2**63)])
+def test_priority_must_be_in_range(site: Site, priority: int) -> None:
+    (job,) = submit_each(recording(site, priority=lambda number: number), priority)
     site.recover()
-    assert "64-bit" in job.info().error
+    assert "above -2**63 and below 2**63" in job.info().error
 
 
 def test_worker_runs_only_the_selected_handlers(site: Site, app: App) -> None:

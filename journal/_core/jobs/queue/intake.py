@@ -144,7 +144,7 @@ def _priority_of(handler: HandlerSpec, operation: Any) -> int:
     if not isinstance(priority, int):
         raise TypeError(f"priority must return an int, not {type(priority).__name__}")
     if abs(priority) > keys.PRIORITY_MAX:
-        raise ValueError(f"priority must return a 64-bit integer, not {priority}")
+        raise ValueError(f"priority must return an integer above -2**63 and below 2**63, not {priority}")
     return int(priority)
 
 
