@@ -84,7 +84,7 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
     for schedule in [each for each in current.schedules if each.blocked_by][:limit]:
         yield (
             f"Schedule {schedule.name!r} is held up by a job from the future. If the clock is right, run "
-            f"`journal cancel {schedule.name} {schedule.blocked_by}`."
+            f"`journal cancel {schedule.blocked_by} --handler {schedule.name}`."
         )
     if current.is_full:
         yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."

@@ -57,7 +57,7 @@ class Flow:
         self.debounce = choose(((0, None), (50, None), (50, 80))) if self._uses("debounce") else None
         self.priorities = {order: choose((0, 1, 2)) for order in sim.plans} if self._uses("priorities") else {}
         self.delays = {order: sim.now() + choose((0, 100, 2_000)) * SECOND for order in sim.plans}
-        if not self._uses("delays"):
+        if not self._uses("delays") or self.debounce:
             self.delays.clear()
         self._running: list[tuple[Process, tuple[str, str]]] = []
 
