@@ -131,6 +131,30 @@ def test_pause_of_an_inner_effect_does_not_count_against_run_timeout(site: Site,
     assert (status(job), site.done) == (COMPLETED, ["resume", "mail"])
 
 
+def test_waiting_inner_effect_does_not_start_after_its_job_was_stopped(site: Site, app: App) -> None:
+    @app.effect(once_per=lambda: "once")
+    async def charge() -> None:
+        site.done.append("charge")
+
+    @app.effect(idempotent=True)
+    async def checkout() -> None:
+        charging = asyncio.create_task(charge())
+        await asyncio.sleep(0.1)
+        job.cancel(force=True)
+        site.admin.resume("effect", "charge", **BY)
+        site.done.extend(await asyncio.gather(charging, return_exceptions=True))
+
+    @app.handler
+    async def order(_: int) -> None:
+        await checkout()
+
+    job = order.submit(1, id="1")
+    site.admin.pause("effect", "charge", **BY)
+    site.run()
+    (error,) = site.done
+    assert "'charge' was not started" in str(error)
+
+
 def test_limits_that_are_nested_in_opposite_orders_raise(site: Site) -> None:
     app = site.deploy()
     limits = {name: app.limit(name, concurrency=1) for name in ("crm", "shop")}

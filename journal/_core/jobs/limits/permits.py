@@ -27,7 +27,7 @@ from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._format.records import JobRecord
-from journal._store import PAGE_RECORDS, Decision, Reader, SpaceClass, Write, pack_u64, prefix_end, scan_valid
+from journal._store import PAGE_RECORDS, Decision, Reader, Row, SpaceClass, Write, pack_u64, prefix_end, scan_valid
 from journal._support.marks import is_nested, mark_misuse
 from journal._support.variables import setting
 from journal.errors import JournalError, RetryAfter
@@ -77,7 +77,7 @@ class Permit:
         spec: CallSpec,
         key: bytes,
         arguments: Callable[[], Any],
-        job: JobRecord | None = None,
+        claim: Row[JobRecord] | None = None,
         since: int = 0,
     ) -> None:
         self.since = since
@@ -88,9 +88,10 @@ class Permit:
         self._arguments = arguments
         self._job, self._priority = b"", 0
         self._caller = current_permit.get()
-        if job is not None:
+        self._claim = claim
+        if claim is not None:
             self._caller = None
-            self._job, self._priority = keys.key_of(job), job.priority
+            self._job, self._priority = keys.key_of(claim.record), claim.record.priority
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
         self._counted_at = 0
@@ -192,6 +193,8 @@ class Permit:
         app = self._app
 
         def is_unchanged(reader: Reader) -> bool:
+            for caller in self.callers():
+                caller.check_claim(reader, self.spec)
             if not (awaited and retry_at):
                 return False
             (count,) = LimitStates(reader, app.ctx.now(), app).load([awaited])
@@ -209,6 +212,17 @@ class Permit:
             started = now
             if not (yield Read(is_unchanged, basis=set())):
                 return
+
+    def check_claim(self, reader: Reader, waiter: CallSpec) -> None:
+        """Raise `RuntimeError` for a nested call that is waiting, if this call's job has lost its claim."""
+        if self._claim is None:
+            return
+        (current,) = reader.get([keys.JOBS + self._job])
+        if current is None or current.position != self._claim.position:
+            raise RuntimeError(
+                f"{waiter.kind} {waiter.name!r} was not started, because its job was cancelled or taken over while it "
+                f"waited inside {self.spec.kind} {self.spec.name!r}"
+            )
 
     def _note_nested_wait(self, awaited: bytes) -> Steps[None]:
         """Record that the callers keep their slots until a count has room. Raise `RuntimeError` if it needs those."""

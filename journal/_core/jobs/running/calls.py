@@ -46,7 +46,7 @@ class EffectInJob(AppCall):
         *,
         identity: Identity | None,
     ) -> None:
-        permit = Permit(execution.app, spec, call.encoded_key, lambda: values, execution.job, execution.limited_since)
+        permit = Permit(execution.app, spec, call.encoded_key, lambda: values, execution.claim, execution.limited_since)
         super().__init__(execution.app, call, spec, permit)
         self._execution = execution
         self._open_call = open_call

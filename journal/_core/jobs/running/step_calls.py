@@ -51,7 +51,7 @@ class StepInJob:
         )
         self._budget = Budget(execution, self._record, spec.retry)
         self._permit = Permit(
-            execution.app, spec, call.encoded_key, lambda: values, execution.job, execution.limited_since
+            execution.app, spec, call.encoded_key, lambda: values, execution.claim, execution.limited_since
         )
 
     def run(self) -> Steps[Any]:
