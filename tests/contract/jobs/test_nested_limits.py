@@ -141,6 +141,7 @@ def test_waiting_inner_effect_does_not_start_after_its_job_was_stopped(site: Sit
         charging = asyncio.create_task(charge())
         await asyncio.sleep(0.1)
         job.cancel(force=True)
+        await asyncio.wait([charging], timeout=TIMEOUT_SECONDS)
         site.admin.resume("effect", "charge", **BY)
         site.done.extend(await asyncio.gather(charging, return_exceptions=True))
 

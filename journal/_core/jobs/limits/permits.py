@@ -63,6 +63,7 @@ class Permit:
     """Takes and releases the counts of one call. A call without limits has a count of its own, for `RetryAfter`.
 
     Attributes:
+        claim: The claim of the job, if its handler has made the call.
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
         waited_seconds: How long nested calls have waited in place.
@@ -88,7 +89,7 @@ class Permit:
         self._arguments = arguments
         self._job, self._priority = b"", 0
         self._caller = current_permit.get()
-        self._claim = claim
+        self.claim = claim
         if claim is not None:
             self._caller = None
             self._job, self._priority = keys.key_of(claim.record), claim.record.priority
@@ -149,6 +150,7 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader) -> Write:
+            self._check_claim(reader)
             pause_key = keys.pause_key("effect", self.spec.name)
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
@@ -193,8 +195,7 @@ class Permit:
         app = self._app
 
         def is_unchanged(reader: Reader) -> bool:
-            for caller in self.callers():
-                caller.check_claim(reader, self.spec)
+            self._check_claim(reader)
             if not (awaited and retry_at):
                 return False
             (count,) = LimitStates(reader, app.ctx.now(), app).load([awaited])
@@ -213,16 +214,17 @@ class Permit:
             if not (yield Read(is_unchanged, basis=set())):
                 return
 
-    def check_claim(self, reader: Reader, waiter: CallSpec) -> None:
-        """Raise `RuntimeError` for a nested call that is waiting, if this call's job has lost its claim."""
-        if self._claim is None:
-            return
-        (current,) = reader.get([keys.JOBS + self._job])
-        if current is None or current.position != self._claim.position:
-            raise RuntimeError(
-                f"{waiter.kind} {waiter.name!r} was not started, because its job was cancelled or taken over while it "
-                f"waited inside {self.spec.kind} {self.spec.name!r}"
-            )
+    def _check_claim(self, reader: Reader) -> None:
+        """Raise `RuntimeError` if a nested call has had to wait, and its job is no longer claimed."""
+        for caller in self.callers():
+            if caller.claim is None or not self.was_delayed:
+                continue
+            (current,) = reader.get([keys.JOBS + keys.key_of(caller.claim.record)])
+            if current is None or current.position != caller.claim.position:
+                raise RuntimeError(
+                    f"{self.spec.kind} {self.spec.name!r} was not started, because its job was cancelled or taken "
+                    f"over while it waited inside {caller.spec.kind} {caller.spec.name!r}"
+                )
 
     def _note_nested_wait(self, awaited: bytes) -> Steps[None]:
         """Record that the callers keep their slots until a count has room. Raise `RuntimeError` if it needs those."""
