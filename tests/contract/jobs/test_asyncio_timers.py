@@ -88,6 +88,23 @@ def test_timeout_around_a_wait_parks_the_job(site: Site, app: App, limit: Any) -
     assert f"{limit.__name__} had an asyncio timeout running" in job.info().error
 
 
+@pytest.mark.slow
+def test_short_timeout_does_not_expire_while_its_effect_is_paused(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(branches, "QUIET_SECONDS", 1.5)
+    ship = site.async_effect("ship")
+
+    @app.handler
+    async def fulfil(order: int) -> None:
+        await asyncio.wait_for(ship(), 1)
+
+    job = fulfil.submit(1, id="a")
+    site.admin.pause("effect", "ship", **BY)
+    site.recover()
+    assert status(job) == ("waiting", "paused")
+
+
 @pytest.mark.parametrize("wait", ["sleep", "any", "thread"])
 def test_timeout_around_any_kind_of_wait_parks_the_job(site: Site, app: App, wait: str) -> None:
     @app.handler

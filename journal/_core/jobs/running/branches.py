@@ -402,9 +402,8 @@ class Replay:
         return self.waits_for_timer() or self.awaits_thread(threads_in_calls)
 
     def is_only_waiting(self) -> bool:
-        """Return whether the branches do nothing but wait for a time, a message or another job."""
-        reasons = {wait.reason for wait in self.blocked.copy().values()}
-        return bool(reasons) and reasons <= {"sleep", "event", "job"} and not self.is_busy() and not self._is_working()
+        """Return whether the branches do nothing but wait, so that the job is about to be suspended."""
+        return bool(self.blocked) and not self.is_busy() and not self._is_working()
 
     def is_at_rest(self) -> bool:
         """Return whether no branch works, now or at the last poll. The end of its work takes a moment to spread."""
