@@ -78,7 +78,7 @@ def send(port: int, action: str, key: str, text: str, *, is_idempotent: bool = F
     not_after = (attempt.not_after or 0) / 1e9
     expires_at = min(time.time(), not_after) + 0.9 * GRACE
     times = (not_after - RUN_TIMEOUT, expires_at)
-    request = Request(action, attempt.idempotency_key, os.getpid(), key, text, *times, is_idempotent, attempt.number)
+    request = Request(action, attempt.idempotency_key, os.getpid(), key, text, *times, is_idempotent, attempt.attempt)
     reply = ask(port, request)
     if reply.outcome == "throttled":
         raise RetryAfter(RETRY_AFTER)
