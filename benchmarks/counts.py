@@ -185,8 +185,8 @@ def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
         for _ in range(2):
             clock.advance(60)
             total += _statements(app.recover).total()
-        if app.journal.stats().operations != 1:
-            raise AssertionError("the jobs were not forgotten")
+        if left := app.journal.stats().operations:
+            raise AssertionError(f"{left} jobs were not forgotten")
     yield Count("Round trips per job to delete and forget it", total / jobs, 0.5)
 
 

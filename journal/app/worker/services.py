@@ -212,8 +212,11 @@ class Services:
         """Review the counts for which jobs are waiting. A background worker does one page at a time."""
         app, has_changed = self._session.app, False
         last_time, self._last_time = self._last_time, self._ctx.now()
+        has_moved_back = self._last_time < last_time - CLOCK_STEP_NS
+        if has_moved_back:  # The queue remembers until when a handler's limit is full.
+            self._queue.invalidate()
         # Without limits, only the end of a `RetryAfter` can be wrong: at the start, or after the clock has moved back.
-        while app.limits or self._reviewed_through or self._last_time < last_time - CLOCK_STEP_NS:
+        while app.limits or self._reviewed_through or has_moved_back:
             steps = deployments.find_neglected(app, self._reviewed_through)
             counts, self._reviewed_through = self._session.run(unconfirmed(steps))
             if counts:

@@ -6,7 +6,7 @@ in a `Decision`. The commit that starts a call or an execution also *takes* all 
 A job that finds a count full waits in line for it. When there is room, the first jobs in line are woken, each with a
 *reservation* that keeps newer calls from taking its place. A job that needs several counts waits for one at a time, in a
 fixed order, and keeps its reservations only in the earlier ones. So the backlog of one `by` value never occupies a
-limit that other values share.
+limit that other values share. Until it is woken, its reservations yield to the jobs that come before it.
 
 A line is ordered by priority, and then by the time at which each job got in line. A job that is paused or has no worker
 is woken without a reservation. It keeps its time, so it returns to the same place. A call outside a job cannot be
@@ -16,7 +16,7 @@ woken, so it makes its own reservation once no job is before it.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -250,11 +250,21 @@ class LimitStates:
     def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> LimitState | None:
         """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""
         for count in self.load(wanted):
+            if count.room(job) <= 0 and not count.next_start_at() and count.free_slots() > 0:
+                self._reclaim_room(count, job, rank)
             if count.room(job) <= 0:
                 return count
             if count.has_waiters and job not in count.reservations and self.has_earlier_waiter(count, rank):
                 return count
         return None
+
+    def _reclaim_room(self, count: LimitState, job: bytes, rank: bytes) -> None:
+        """Take back room for a job from the jobs that come after it and are still waiting for another count."""
+        rows = get_all(self._reader, [keys.JOBS + other for other in reversed(count.reservations)])
+        for other in (row.record for row in rows.values() if row and row.record.status == "waiting"):
+            key = keys.key_of(other)
+            if count.room(job) <= 0 and keys.limit_rank(other.priority, other.limited_since, key) > rank:
+                del count.reservations[key]
 
     def has_earlier_waiter(self, count: LimitState, rank: bytes) -> bool:
         """Return whether a job is in line for a count before a `limit_rank`."""
@@ -298,14 +308,13 @@ class LimitStates:
         rows = first_rows(self._reader, prefix, limit)
         self.load(key for row in rows for key in row.record.awaited_limits)
         runnable = self._runnable({row.record.handler for row in rows})
-        for index, row in enumerate(rows):
+        for row in rows:
             if count.room() <= 0:
                 return
             job = keys.key_of(row.record)
             if job in self._jobs:
                 continue
             if row.record.handler in runnable:
-                self._reclaim_room(row.record, rows[index + 1 :])
                 self._jobs[job] = self._grant(count, row)
             else:
                 self._jobs[job] = change(row, "wake", self._now)
@@ -331,14 +340,6 @@ class LimitStates:
         for job in jobs:
             if job.status in (*FINISHED, "parked") or not (job.owner or job.handler in runnable):
                 del count.reservations[keys.key_of(job)]
-
-    def _reclaim_room(self, job: JobRecord, behind: Sequence[Row[JobRecord]]) -> None:
-        """Take back room that jobs further down a line have reserved, if a job's own reservation has expired."""
-        for count in self.load(job.awaited_limits):
-            for row in reversed(behind):
-                if count.room(keys.key_of(job)) > 0:
-                    break
-                count.reservations.pop(keys.key_of(row.record), None)
 
     def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:
         """Wake the first job in line for `count`, or move it to the line of another count that it needs."""

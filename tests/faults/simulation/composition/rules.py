@@ -72,6 +72,7 @@ class Job:
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
         call: The last effect or step that its handler has called.
+        called_at: When it first called each of them.
         messages: When each message was sent, and whether it was accepted.
         deadline: That of its wait for a message.
     """
@@ -90,7 +91,7 @@ class Job:
     has_started: bool = False
     is_under_way: bool = False
     call: Callee | None = None
-    called_at: float = 0
+    called_at: dict[str, float] = field(default_factory=dict)
     messages: list[tuple[float, bool]] = field(default_factory=list)
     deadline: float = math.inf
     result: Any = None
@@ -203,8 +204,7 @@ class Rules:
     def note_call(self, name: str, job_id: str) -> None:
         job = self.jobs.get(job_id)
         if job and not any(request.job == job_id for request in self._live_requests()):
-            if job.call is not self.callees[name] or not job.called_at:
-                job.called_at = self.world.time
+            job.called_at.setdefault(name, self.world.time)
             job.call = self.callees[name]
 
     def start(self, request: Request) -> None:
@@ -282,6 +282,9 @@ class Rules:
         own = callee.name, customer if callee.is_once_per_customer and not callee.is_step else job
         return {*self._counts(callee.limits, customer)} or {own}
 
+    def has_requests(self) -> bool:
+        return bool(self._live_requests())
+
     def _live_requests(self) -> list[Request]:
         return [request for request in self._requests if not request.process.is_killed]
 
@@ -324,10 +327,10 @@ class Rules:
         """Return whether nothing but a limit keeps a call from starting."""
         if callee.name in self.paused:
             return False
-        if any(
-            self._holds.get(scope, (0, 0))[1] > self.world.time for scope in self._scopes(callee, job.customer, job.id)
-        ):
-            return False
+        for scope in self._scopes(callee, job.customer, job.id) & self._holds.keys():
+            since, until = self._holds[scope]
+            if until + max(self.world.stalled_until - since, 0) > self.world.time:  # A stall delays its commit.
+                return False
         if callee.is_once_per_customer and any(request.callee is callee for request in self._live_requests()):
             return False
         inner = self.callees.get(callee.inner)
@@ -444,7 +447,8 @@ class Rules:
                 continue
             since = max(other.changed_at, self._disturbed_at, self.world.stalled_until)
             if since + PATIENCE_SECONDS < self.world.time and self._is_open(callee, other):
-                is_older = other.submitted_at < job.burst_at and since < job.called_at and self._stepped_at < 0
+                is_earlier = since < job.called_at[callee.name] and self._stepped_at < 0
+                is_older = other.submitted_at < job.burst_at and is_earlier
                 is_first = other.priority > job.priority or (other.priority == job.priority and is_older)
                 self.require(not is_first, "priority and then age order a limit's line", job, other)
 

@@ -79,7 +79,10 @@ class AppProcess(Process):
         self._stack = contextlib.ExitStack()
 
     def start_worker(self) -> None:
-        self._stack.enter_context(self.app.worker(handlers=self.handlers))
+        # A shutdown that interrupts an effect makes it uncertain, also while a call inside it is waiting.
+        is_nesting = any(callee.inner for callee in self.sim.application.callees)
+        timeout = FINISH_SECONDS_MAX if is_nesting else 30
+        self._stack.enter_context(self.app.worker(handlers=self.handlers, shutdown_timeout=timeout))
 
     def next_at(self) -> float:
         """Return the time of the worker's next timer or tick, by the wall clock."""
@@ -353,5 +356,8 @@ class World(JumpingScheduler):
         """Finish the jobs, and wait until their IDs and keys are forgotten."""
         if self.application.retention:
             self.finish()
+            if self.rules.has_requests():  # Those of cancelled jobs
+                self.run(HOUR)
+                self.finish()
             self.rules.forget()
             self.run(FORGET_SECONDS + 2 * HOUR)
