@@ -210,3 +210,20 @@ def test_pause_uses_up_the_idempotent_period_only_of_an_interrupted_effect(
     site.run()
 
     assert status(job) == end
+
+
+def test_priority_orders_the_line_of_a_call_with_two_limits(site: Site, app: App) -> None:
+    @app.effect(limit=[app.limit("smtp", rate=(1, 2)), app.limit("account", rate=(1, 6))])
+    def send(subject: str) -> None:
+        site.done.append(subject)
+
+    @app.handler(priority=lambda subject: int(subject == "reset"))
+    def mail(subject: str) -> None:
+        send(subject)
+
+    for subject in ("news 1", "news 2", "reset"):
+        submit(mail, subject)
+        site.recover()
+        site.recover(after=1.5)
+    site.run()
+    assert site.done == ["news 1", "reset", "news 2"]
