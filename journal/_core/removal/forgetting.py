@@ -73,7 +73,7 @@ def _plan_for_id(row: Row[Any], parent: bytes, scope: Scope, reader: Reader) -> 
             raise SplitError
         return None
     if parent and parent_name(jobs[0].record) == parent:
-        scope.cutoff, scope.reused = now, row.position
+        scope.cutoff, scope.reused = store.TIME_MAX, row.position  # It may have finished under a clock that was ahead.
     if not all(_has_expired(job, scope) for job in jobs):
         return None
     deletion = Deletion(reader, now, is_smallest=True)
