@@ -38,7 +38,7 @@ PATIENCE_SECONDS: Final = 2
 NOTICE_SECONDS: Final = 6
 """Within this time, workers notice that another has died, and capacity that was set aside for a job is used or free."""
 CORRECTION_SECONDS: Final = 30
-"""A rate that a wrong clock has counted is corrected when a worker next has a slot for its jobs, which is this soon."""
+"""A rate that a wrong clock has counted is corrected at its next use, which can delay a job by this much."""
 
 Count = tuple[Limit, str]
 """A limit, and the customer if it is by customer."""
@@ -157,8 +157,6 @@ class Rules:
     def note_deployment(self) -> None:
         world = self.world
         self._disturbed_at = world.time if world.time > 1 else -math.inf
-        if self.application.kills:  # A worker may have died before it could store a `RetryAfter`.
-            self._lifted.update(self._holds)
         if any(process.release.has_schedule for process in world.workers):
             if self._undeclared_since is not None and world.time - self._undeclared_since > DAY + HOUR:
                 self._afresh_at = world.wall()
@@ -172,6 +170,9 @@ class Rules:
         self.paused.pop(name, None)
         self._disturbed_at = self.world.time
         self._lifted.update(self._holds)  # It ends some of the delays that `RetryAfter` has asked for.
+
+    def note_kill(self) -> None:
+        self._lifted.update(self._holds)  # The worker may not have stored its `RetryAfter`.
 
     def note_clock_step(self) -> None:
         self._stepped_at = self._disturbed_at = self.world.time
@@ -463,6 +464,9 @@ class Rules:
         busy = Counter(each.owner for each in self.jobs.values() if each.status == "running")
         busy.update(each.process.owner for each in self._live_requests() if self._is_abandoned(each))
         if all(busy[process.owner] >= self.application.concurrency for process in self._workers_for(job)):
+            return False
+        has_rates = any(limit.rate for limit in self.limits.values())
+        if has_rates and self._stepped_at > 0 and self.world.time < job.changed_at + CORRECTION_SECONDS:
             return False
         if job.status in ("running", "parked") or not self._has_room(self._counts(job.handler.limits, job.customer)):
             return False

@@ -198,6 +198,7 @@ class World(JumpingScheduler):
             self._commits += 1
             if self._commits in self.application.kills:
                 process.kill()
+                self.rules.note_kill()
             if self._commits in self._stalls:
                 self.stalled_until = max(self.stalled_until, self.time + self._stalls[self._commits])
         if isinstance(getcurrent(), Thread) and self.time < self.stalled_until:
