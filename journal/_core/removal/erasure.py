@@ -220,7 +220,7 @@ class _Plan:
         calls = list(job_reading.read_callers(self.reader, kind, key))
         if outcomes and kind == "effect":
             _check_effect(outcomes[0], [call.record for call in calls])
-        for job in needed.calling_jobs(self.reader, kind, key, self._checked_callees):
+        for job in needed.calling_jobs(self.reader, callee_key(kind, key), self._checked_callees):
             self._check_job(job, f"{kind} {decode_key(key)!r}")
         for call in calls:
             self._add(call)

@@ -65,12 +65,12 @@ def duplicated_keys(reader: Reader) -> set[bytes]:
     return {state.record.key for _, state in late_outcomes.read_duplicates(reader)}
 
 
-def calling_jobs(reader: Reader, kind: str, encoded_key: bytes, seen: set[bytes]) -> Iterator[JobRecord]:
+def calling_jobs(reader: Reader, callee: bytes, seen: set[bytes]) -> Iterator[JobRecord]:
     """Yield the jobs that need an effect or step while they are active: they have called it, at any depth.
 
-    The effects and steps in `seen` are skipped, and those that were examined are added to it.
+    `callee` comes from `callee_key`. Those in `seen` are skipped, and those that were examined are added to it.
     """
-    pending = [callee_key(kind, encoded_key)]
+    pending = [callee]
     while pending:
         callee = pending.pop()
         if callee not in seen:

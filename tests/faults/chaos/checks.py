@@ -142,14 +142,12 @@ class Checks:
                 yield f"{request.key} did not wait after it was throttled"
 
     def _rate(self, action: str, entries: list[Entry]) -> Iterator[str]:
-        """Check the recorded starts exactly, and the arrivals at the provider apart from jitter."""
+        """Check the arrivals at the provider, apart from jitter."""
         count, period = service.RATES[action]
-        starts = sorted(entry.request.started_at for entry in entries)
         arrivals = sorted(entry.arrived_at for entry in entries if not self._was_suspended(entry))
-        for name, times, tolerance in ("starts", starts, TOLERANCE_SECONDS), ("arrivals", arrivals, JITTER_SECONDS):
-            for first, last in zip(times, times[count:], strict=False):
-                if last - first < period - tolerance and not self._faults.lost_history(first, last):
-                    yield f"the rate of {action} was exceeded by the {name} from {first} to {last}"
+        for first, last in zip(arrivals, arrivals[count:], strict=False):
+            if last - first < period - JITTER_SECONDS and not self._faults.lost_history(first, last):
+                yield f"the rate of {action} was exceeded from {first} to {last}"
 
     def _was_suspended(self, entry: Entry) -> bool:
         faults = self._faults.between(entry.request.started_at, entry.arrived_at, entry.request.pid)

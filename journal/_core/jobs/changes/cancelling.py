@@ -134,6 +134,9 @@ def cancel_write(
     if not can_cancel(job, force=force):
         return Write()
     if job.cleans_up and not force:
+        # A decision is not repeated if only the head has moved, so a new child would pass for a part of the cleanup.
+        children = keys.CHILDREN + key_of(job)
+        reader.scan_back(children, store.prefix_end(children), 1)
         fields.update(cancellation=Cancellation(reason, actor, reader.head()), actor=actor, note=reason)
         return change(row, "interrupt" if job.owner else "wake", at, **fields)
     fields.update(reason=reason, actor=actor)
