@@ -227,3 +227,17 @@ def test_priority_orders_the_line_of_a_call_with_two_limits(site: Site, app: App
         site.recover(after=1.5)
     site.run()
     assert site.done == ["news 1", "reset", "news 2"]
+
+
+def test_jobs_finish_if_their_handlers_rate_delays_them_until_their_room_has_expired(site: Site, app: App) -> None:
+    @app.effect(limit=app.limit("provider", rate=(1, 20)))
+    def send(order: str) -> None:
+        site.done.append(order)
+
+    @app.handler(limit=app.limit("starts", rate=(1, 8)))
+    def work(order: str) -> None:
+        send(order)
+
+    submit(work, "1", "2", "3", "4")
+    site.run(600)
+    assert site.done == ["1", "2", "3", "4"]

@@ -6,7 +6,7 @@ in a `Decision`. The commit that starts a call or an execution also *takes* all 
 A job that finds a count full waits in line for it. When there is room, the first jobs in line are woken, each with a
 *reservation* that keeps newer calls from taking its place. A job that needs several counts waits for one at a time, in a
 fixed order, and keeps its reservations only in the earlier ones. So the backlog of one `by` value never occupies a
-limit that other values share. Until it is woken, its reservations yield to the jobs that come before it.
+limit that other values share. Until it runs, its reservations yield to the jobs that come before it.
 
 A line is ordered by priority, and then by the time at which each job got in line. A job that is paused or has no worker
 is woken without a reservation. It keeps its time, so it returns to the same place. A call outside a job cannot be
@@ -259,9 +259,9 @@ class LimitStates:
         return None
 
     def _reclaim_room(self, count: LimitState, job: bytes, rank: bytes) -> None:
-        """Take back room for a job from the jobs that come after it and are still waiting for another count."""
+        """Take back room for a job from the jobs that come after it and are not running yet."""
         rows = get_all(self._reader, [keys.JOBS + other for other in reversed(count.reservations)])
-        for other in (row.record for row in rows.values() if row and row.record.status == "waiting"):
+        for other in (row.record for row in rows.values() if row and not row.record.owner):
             key = keys.key_of(other)
             if count.room(job) <= 0 and keys.limit_rank(other.priority, other.limited_since, key) > rank:
                 del count.reservations[key]
