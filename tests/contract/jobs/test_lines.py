@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from journal import App, NotPerformed, RetryAfter
+from journal.testing import fast_forward
 from tests.contract.jobs.test_limits import LIMITED, seconds
 from tests.support.apps import DAY
 from tests.support.service import BY, COMPLETED, Site, status
@@ -239,5 +240,5 @@ def test_jobs_finish_if_their_handlers_rate_delays_them_until_their_room_has_exp
         send(order)
 
     submit(work, "1", "2", "3", "4")
-    site.run(600)
+    fast_forward(app, site.clock, until=600)
     assert site.done == ["1", "2", "3", "4"]
