@@ -72,7 +72,7 @@ class Job:
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
         call: The last effect or step that its handler has called.
-        called_at: When it first called each of them.
+        called_at: When it made its first call.
         messages: When each message was sent, and whether it was accepted.
         deadline: That of its wait for a message.
     """
@@ -91,7 +91,7 @@ class Job:
     has_started: bool = False
     is_under_way: bool = False
     call: Callee | None = None
-    called_at: dict[str, float] = field(default_factory=dict)
+    called_at: float = 0
     messages: list[tuple[float, bool]] = field(default_factory=list)
     deadline: float = math.inf
     result: Any = None
@@ -205,7 +205,7 @@ class Rules:
     def note_call(self, name: str, job_id: str) -> None:
         job = self.jobs.get(job_id)
         if job and not any(request.job == job_id for request in self._live_requests()):
-            job.called_at.setdefault(name, self.world.time)
+            job.called_at = job.called_at or self.world.time
             job.call = self.callees[name]
 
     def start(self, request: Request) -> None:
@@ -363,7 +363,9 @@ class Rules:
             self._ticks.add(job.id)
         self.jobs[job.id] = job
         if handler.is_debounced:
-            job.burst_at = min([now, *(each.burst_at for each in self._ahead(job) if not each.has_started)])
+            burst = [job, *(each for each in self._ahead(job) if not each.has_started)]
+            job.burst_at = min(each.burst_at for each in burst)
+            job.priority = max(each.priority for each in burst)
 
     def _update(self, job: Job, record: JobRecord) -> None:
         if (job.status, job.reason) != (record.status, record.reason):
@@ -398,6 +400,7 @@ class Rules:
             elif action.kind == "message":
                 first = min((at for at, _ in job.messages), default=math.inf)
                 is_right = first == job.deadline or ("yes" in job.result) == (first < job.deadline)
+                is_right |= job.deadline == math.inf and action.seconds * self.world.stalled_until > 0  # never stored
                 self.require(is_right, "a message counts if it was stored before the deadline", job)
 
     def _peers(self, job: Job) -> list[Job]:
@@ -448,7 +451,7 @@ class Rules:
                 continue
             since = max(other.changed_at, self._disturbed_at, self.world.stalled_until)
             if since + PATIENCE_SECONDS < self.world.time and self._is_open(callee, other):
-                is_earlier = since < job.called_at[callee.name] and self._stepped_at < 0
+                is_earlier = since < job.called_at and self._stepped_at < 0
                 is_older = other.submitted_at < job.burst_at and is_earlier
                 is_first = other.priority > job.priority or (other.priority == job.priority and is_older)
                 self.require(not is_first, "priority and then age order a limit's line", job, other)

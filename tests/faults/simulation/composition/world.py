@@ -152,7 +152,7 @@ class World(JumpingScheduler):
         self.workers: list[AppProcess] = []
         self.rules = Rules(self)
         self.stalled_until = self.changed_at = 0.0
-        self._commits = 0
+        self._commits = self._clock_error_max = 0
         self._stalls: dict[int, int] = {}
         self._is_slow = False
         self._client: AppProcess | None = None
@@ -311,6 +311,7 @@ class World(JumpingScheduler):
     def set_clock(self, error: int) -> None:
         self.run(0)
         self.clock_error = error
+        self._clock_error_max = max(self._clock_error_max, error)
         self.changed_at = self.time
         self.rules.note_clock_step()
 
@@ -361,4 +362,4 @@ class World(JumpingScheduler):
                 self.run(HOUR)
                 self.finish()
             self.rules.forget()
-            self.run(FORGET_SECONDS + 2 * HOUR)
+            self.run(FORGET_SECONDS + 2 * HOUR + self._clock_error_max)
