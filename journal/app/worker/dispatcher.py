@@ -288,7 +288,8 @@ class Dispatcher:
         if not service.has_more:
             return started + service.interval
         if had_more and self.is_background and (self._slots.tasks or self._endings):
-            return started + 2 * (time.monotonic() - started)
+            now = time.monotonic()
+            return now + min(now - started, SWEEP_SECONDS)  # The call may have waited for a stalled database.
         return started
 
     def _collect(self) -> None:
