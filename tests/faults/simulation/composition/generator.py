@@ -140,7 +140,10 @@ class Generator:
             kinds = self.random.choices(("submit", "result", "wait_all"), (2, 1, 1), k=self.choose((1, 1, 2)))
             body += [Action(kind, child) for kind in kinds]
         if self._has("sleeps"):
-            body.append(Action("sleep", seconds=self.choose((3, 30, 2 * HOUR, 5 * HOUR))))
+            seconds = self.choose((3, 30, 2 * HOUR, 5 * HOUR))
+            if name == SCHEDULE and any(action.target in children for action in body):
+                seconds = min(seconds, HOUR)  # With its children, it must end before the next tick.
+            body.append(Action("sleep", seconds=seconds))
         if name != SCHEDULE and self._has("messages"):
             body.append(Action("message", seconds=self.choose((3, 30)) * self._has("deadlines", 1)))
         self.random.shuffle(body)
