@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.measure import Options
 
-SUITES = ("cpu", "logs", "scale", "peers", "jobs", "flow", "backlog", "retention", "postgres", "split")
+SUITES = ("jobs", "flow", "backlog", "retention")
 
 
 def main() -> None:
@@ -18,19 +18,28 @@ def main() -> None:
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
     parser.add_argument("--seconds", type=float, help="time to spend on the rounds of each table")
+    parser.add_argument("--only", default="", metavar="REGEX", help="run only the matching parts of a suite")
     parser.add_argument(
-        "--only", default="", metavar="REGEX", help="run only the matching parts of cpu, logs, jobs, flow and backlog"
+        "--round-trip",
+        type=float,
+        action="append",
+        metavar="MS",
+        help="milliseconds to add to each round trip to PostgreSQL in `jobs`; can be repeated (default: 0 and 2)",
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")
-    parser.add_argument("--webhooks", type=Path, help="a file with one JSON payload per line (default: generated)")
-    parser.add_argument("--baseline", type=Path, help="a checkout of version 0.2 to compare with")
+    parser.add_argument("--baseline", type=Path, help="a checkout of version 0.3 or later to compare `jobs` with")
     args = parser.parse_args()
     if unknown := set(args.suites) - set(SUITES):
         parser.error(f"unknown suite {unknown.pop()!r}; choose from {', '.join(SUITES)}")
     for directory in (args.disk, args.memory):
         if not Path(directory).is_dir():
             parser.error(f"{directory} is not a directory; set --disk and --memory")
+    if args.baseline and not (args.baseline / "journal").is_dir():
+        parser.error(f"{args.baseline} has no `journal` package; set --baseline to the root of a checkout")
+    round_trips_ms = args.round_trip or [0, 2]
+    if min(round_trips_ms) < 0:
+        parser.error("--round-trip must not be negative")
 
     print(
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
@@ -41,7 +50,7 @@ def main() -> None:
     for suite in args.suites or SUITES:
         with tempfile.TemporaryDirectory(dir=args.disk) as disk, tempfile.TemporaryDirectory(dir=args.memory) as memory:
             options = Options(
-                Path(disk), Path(memory), args.quick, args.seconds, args.only, args.webhooks, args.baseline
+                Path(disk), Path(memory), args.quick, args.seconds, args.only, round_trips_ms, args.baseline
             )
             importlib.import_module(f"benchmarks.{suite}").run(options)
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,7 +19,19 @@ from benchmarks import worker
 from tests.support.postgres import Cluster, sql
 
 CHECKOUT = Path(__file__).resolve().parent.parent
-_DRAIN_SECONDS_MAX = 300
+_DRAIN_SECONDS_MAX = 120
+_SETTLE_SECONDS = 0.2
+"""The time for the last jobs of the warm-up to finish."""
+
+
+class Load(NamedTuple):
+    """The jobs of one measurement and the workers that run them. `job` is a name that `benchmarks.worker` knows."""
+
+    system: str
+    job: str
+    jobs: int
+    workers: int
+    concurrency: int
 
 
 class Drain(NamedTuple):
@@ -36,49 +48,57 @@ class Fleet:
         self._processes = processes
         self._counters = counters
 
-    def drain(
-        self, system: str, place: Cluster | Path, job: str, count: int, *, workers: int = 1, concurrency: int = 8
-    ) -> Drain:
-        """Queue jobs in a new database or directory, and measure from the start of the first until that of the last."""
-        processes = self._processes[:workers]
-        with new_location(place) as location:
-            _ask(processes[:1], "open", system, location, job, concurrency)
-            _ask(processes[:1], "submit", count)
-            _ask(processes[1:], "open", system, location, job, concurrency)
-            if isinstance(place, Cluster):
-                sql(location, "ANALYZE")
-            server_cpu = server_cpu_seconds(place)
-            _tell(processes, "start")
-            first, started = self._wait_for(1, workers)
-            last, ended = self._wait_for(count, workers)
-            _listen(processes)
-            cpu = sum(_ask(processes, "cpu")) + server_cpu_seconds(place) - server_cpu
-            _ask(processes, "close")
-        return Drain(max(last - first, 1) / max(ended - started, 1e-3), cpu / count)
+    def drain(self, load: Load, cluster: Cluster, url: str) -> Drain:
+        """Queue jobs in a new database, and measure workers that reach the cluster at `url` until all are finished.
 
-    def server_cpu_of_commits(self, cluster: Cluster, commits: int) -> float:
-        """Return the server's CPU time for one commit of 64 writes of jobs."""
+        The time starts when every worker has connected, has run out of jobs for warming up, and is ready for the rest.
+        """
+        processes, warm_up = self._processes[: load.workers], load.workers * load.concurrency
         with new_location(cluster) as location:
-            _ask(self._processes[:1], "commit_jobs", location, 0)
-            before = server_cpu_seconds(cluster)
-            _ask(self._processes[:1], "commit_jobs", location, commits)
-            return (server_cpu_seconds(cluster) - before) / commits
+            _ask(processes[:1], "open", load.system, location, load.job, load.concurrency)
+            _ask(processes[:1], "submit", -warm_up, load.jobs)
+            _ask(processes[:1], "close")
+            sql(location, "ANALYZE")
+            distant = reached_through(url, location)
+            _ask(processes, "open", load.system, distant, load.job, load.concurrency)
+            _ask(processes, "start")
+            _ask(processes, "warm_up")
+            time.sleep(_SETTLE_SECONDS)
+            jobs = warm_up + load.jobs - self._finished(load)
+            server_cpu, started = server_cpu_seconds(cluster), time.perf_counter()
+            _ask(processes, "release")
+            self._wait_for(load, warm_up + load.jobs)
+            seconds = time.perf_counter() - started
+            cpu = sum(_ask(processes, "cpu")) + server_cpu_seconds(cluster) - server_cpu
+            _ask(processes, "close")
+        return Drain(jobs / seconds, cpu / jobs)
 
-    def cpu_of_replay(self, place: Cluster | Path, calls: int) -> float:
-        """Return a worker's CPU time for replaying one of a job's recorded effects."""
-        with new_location(place) as location:
-            return float(_ask(self._processes[:1], "replay", location, calls)[0])
+    def serve(self, load: Load, location: str, sample: Callable[[], object]) -> float:
+        """Return the jobs per second while the last process submits each job singly. Call `sample` meanwhile."""
+        processes, submitter = self._processes[: load.workers], self._processes[-1:]
+        for group in (submitter, processes):
+            _ask(group, "open", load.system, location, load.job, load.concurrency)
+        _ask(processes, "start")
+        _ask(processes, "release")
+        started = time.perf_counter()
+        _tell(submitter, "submit_singly", load.jobs, load.concurrency)
+        self._wait_for(load, load.jobs, sample)
+        seconds = time.perf_counter() - started
+        _listen(submitter)
+        _ask(processes + submitter, "close")
+        return load.jobs / seconds
 
-    def _wait_for(self, count: int, workers: int) -> tuple[int, float]:
+    def _finished(self, load: Load) -> int:
+        counters = self._counters[: load.workers * worker.COUNTER.size]
+        return sum(number for (number,) in worker.COUNTER.iter_unpack(counters))
+
+    def _wait_for(self, load: Load, count: int, sample: Callable[[], object] = lambda: None) -> None:
         deadline = time.perf_counter() + _DRAIN_SECONDS_MAX
-        while time.perf_counter() < deadline:
-            finished = sum(
-                number for (number,) in worker.COUNTER.iter_unpack(self._counters[: workers * worker.COUNTER.size])
-            )
-            if finished >= count:
-                return finished, time.perf_counter()
-            time.sleep(0.002)
-        raise TimeoutError(f"the workers did not finish {count} jobs")
+        while self._finished(load) < count:
+            if time.perf_counter() > deadline:
+                raise TimeoutError(f"the workers finished only {self._finished(load)} jobs of {load}")
+            sample()
+            time.sleep(0.02)
 
 
 @contextlib.contextmanager
@@ -94,6 +114,8 @@ def fleet(size: int, checkout: Path = CHECKOUT) -> Iterator[Fleet]:
         }
         commands = [[sys.executable, "-P", worker.__file__, file.name, str(number)] for number in range(size)]
         processes = [stack.enter_context(subprocess.Popen(command, text=True, **options)) for command in commands]
+        for process in processes:
+            stack.callback(process.kill)  # After an error, jobs may still be held back.
         yield Fleet(processes, stack.enter_context(mmap.mmap(file.fileno(), 0)))
 
 
@@ -122,6 +144,11 @@ def new_location(place: Cluster | Path) -> Iterator[str]:
     sql(place.url, f"CREATE DATABASE {name}")
     yield place.url.removesuffix("postgres") + name
     sql(place.url, f"DROP DATABASE {name} WITH (FORCE)")
+
+
+def reached_through(url: str, location: str) -> str:
+    """Return the URL of the database at `location` by way of another URL of its cluster."""
+    return url.removesuffix("postgres") + location.rpartition("/")[2]
 
 
 def server_cpu_seconds(place: Cluster | Path) -> float:

@@ -83,7 +83,7 @@ def _rate_limit_rows(store: str, location: str, count: int, workers: int) -> Ite
 
 
 def _rate_limit(options: measure.Options, places: Places) -> None:
-    count, workers = (RATE + 10, 1) if options.quick else (5_000, 4)
+    count, workers = (RATE + 10, 1) if options.quick else (750, 4)
     rows: list[list[str]] = []
     for store, place in places.items():
         with new_location(place) as location:
@@ -110,7 +110,7 @@ def _cpu_per_child(place: Cluster | Path, count: int) -> float:
 
 
 def _children(options: measure.Options, places: Places) -> None:
-    few, many = (5, 50) if options.quick else (1_000, 10_000)
+    few, many = (5, 50) if options.quick else (300, 3_000)
     rows = []
     for store, place in places.items():
         cases = {count: partial(_cpu_per_child, place, count) for count in (few, many)}
@@ -126,7 +126,7 @@ def _children(options: measure.Options, places: Places) -> None:
 
 
 def _idle(options: measure.Options, _: Places) -> None:
-    schedules, values = (10, 20) if options.quick else (1_000, 100_000)
+    schedules, values = (10, 20) if options.quick else (1_000, 3_000)
     with contextlib.closing(App(options.memory / "idle", concurrency=64)) as app:
         for number in range(schedules):
             app.schedule(f"{number % 60} 3 29 2 *", name=f"report-{number}")(lambda _: None)
@@ -137,7 +137,7 @@ def _idle(options: measure.Options, _: Places) -> None:
         with app.worker():
             time.sleep(1)
             cpu, started = time.process_time(), time.perf_counter()
-            time.sleep(0.1 if options.quick else 10)
+            time.sleep(0.1 if options.quick else 4)
             percent = 100 * (time.process_time() - cpu) / (time.perf_counter() - started)
         store: Any = app.journal._store  # noqa: SLF001 - index rows are not visible in the API
         left = sum(map(store.count, (LIMITS, HOLDERS, SATURATED, TIMERS, WAITERS)))

@@ -1,4 +1,4 @@
-"""Jobs per second and their costs, compared with other job systems and with version 0.2."""
+"""Jobs per second and their costs, compared with other job systems and with an earlier version."""
 
 import asyncio
 import logging
@@ -6,26 +6,36 @@ import multiprocessing
 import random
 import re
 import secrets
-import sqlite3
 import time
-from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing
 from functools import partial
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 from typing import Any
 
 from benchmarks import counts, measure, servers
-from benchmarks.fleet import Fleet, fleet
-from benchmarks.peers import dbos_workflow
-from benchmarks.workloads import THREADS, send
+from benchmarks.fleet import Fleet, Load, fleet, new_location, reached_through
 from journal import App
-from tests.support.postgres import Cluster, programs, sql, with_schema
+from tests.support.postgres import Cluster, connect, programs, with_schema
 
 SLEEP_SECONDS = 86_400
-TARGETS = {1: 2, THREADS: 8}
-"""The multiple of DBOS's rate, by the number of jobs in flight."""
+THREADS = 64
+CONCURRENCY = 32
+WORKERS = (1, 4)
+
+PEERS = {
+    "realistic": {"journal": 600, "dbos": 400},
+    "steps": {"journal": 1_200, "absurd-sdk": 800},
+    "async no-op": {"journal": 3_000, "pgqueuer": 5_000, "procrastinate": 600},
+}
+"""The systems that run each kind of job, and a number of jobs that takes each a few seconds."""
+DBOS_TARGET = 5
+BASELINE_TARGETS = {"limited effect": 0.5, "limited handler": 0.3, "ordered": 0.8, "no-op": 1.1, "effects": 1.1}
+"""The CPU time as a multiple of version 0.3, with a round trip of 2 ms."""
+_IS_LOCKED = """
+SELECT count(*) > 0 FROM pg_locks WHERE relation = 'journal.writer_lock'::regclass AND mode LIKE '%ExclusiveLock'
+"""
 
 
 class Service:
@@ -39,7 +49,7 @@ class Service:
         def call(order: str) -> str:
             if order == "fail":
                 raise TimeoutError
-            return send()
+            return "receipt"
 
         effects = [app.effect(name=name)(call) for name in ("charge", "ship", "mail")]
 
@@ -90,34 +100,9 @@ def _print_idle_worker(path: Path, *, quick: bool) -> None:
     )
 
 
-def _on_lmdb(options: measure.Options) -> None:
-    """Print the figures of an idle worker, and then the throughput."""
-    service = Service(options.disk / "journal")
-    systems: dict[str, Callable[[str], object]] = {"journal": service.complete}
-    with closing(service.app), service.app.worker(), ExitStack() as stack, ThreadPoolExecutor(THREADS) as pool:
+def _idle(options: measure.Options) -> None:
+    with closing(Service(options.disk / "journal").app) as app, app.worker():
         _print_idle_worker(options.disk / "journal", quick=options.quick)
-        caption = (
-            f"Jobs of three effects per second. {measure.flush_time(options.disk)} The journal flushes every commit."
-        )
-        if not options.quick and (version := measure.installed_version("dbos")):
-            db = stack.enter_context(closing(sqlite3.connect(options.disk / "dbos")))
-            db.executescript("PRAGMA journal_mode=WAL")
-            workflow = stack.enter_context(dbos_workflow(f"sqlite:///{options.disk / 'dbos'}", steps=3))
-            if db.execute("SELECT * FROM pragma_journal_mode, pragma_synchronous").fetchall() != [("wal", 2)]:
-                raise RuntimeError("the comparison needs an SQLite build that defaults to synchronous=FULL in WAL mode")
-            systems |= {"`start_workflow`": partial(workflow, in_background=True), "direct call": workflow}
-            caption += f" So does DBOS {version}, on SQLite in WAL mode with `synchronous=FULL`."
-        rows = []
-        for callers, target in TARGETS.items():
-            seconds = 0 if options.quick else 0.2 if callers == 1 else 0.8
-            for call in systems.values():
-                measure.throughput(pool, call, 1, 0)  # warm-up
-            cases = {name: partial(measure.throughput, pool, call, callers, seconds) for name, call in systems.items()}
-            rates = measure.in_rounds(cases, options.duration(5 if callers == 1 else 15))
-            own = rates.pop("journal")
-            compared = [[str(callers), name, *measure.compare(own, peer, target)] for name, peer in rates.items()]
-            rows += compared or [[str(callers), "not run", f"{median(own):,.0f}", "", "", ""]]
-    measure.print_table(caption, ["In flight", "DBOS API", "Journal", "DBOS", *measure.RATIO_COLUMNS], rows)
 
 
 def _cpu_with_waiters(directory: Path, count: int) -> float:
@@ -152,10 +137,19 @@ class OnPostgres:
     def __init__(self, options: measure.Options, cluster: Cluster, workers: Fleet) -> None:
         self.options, self.cluster, self.fleet = options, cluster, workers
 
-    def _rate(self, system: str, job: str, count: int, workers: int, concurrency: int = 8) -> Callable[[], float]:
-        count = 40 if self.options.quick else count
-        drain = partial(self.fleet.drain, system, self.cluster, job, count, workers=workers, concurrency=concurrency)
-        return lambda: drain().rate
+    def _load(self, system: str, job: str, jobs: int, workers: int, concurrency: int = CONCURRENCY) -> Load:
+        if self.options.quick:
+            return Load(system, job, 24, workers, 2)
+        return Load(system, job, jobs, workers, concurrency)
+
+    def _rate(self, load: Load, url: str) -> float:
+        return self.fleet.drain(load, self.cluster, url).rate
+
+    def _cpu(self, workers: Fleet, load: Load, url: str) -> float:
+        return workers.drain(load, self.cluster, url).cpu
+
+    def _conditions(self, url: str) -> str:
+        return f"{servers.round_trip_time(url)} {measure.flush_time(self.options.disk)}"
 
     def counts(self) -> None:
         """Print the counts that the tests also check."""
@@ -167,81 +161,100 @@ class OnPostgres:
         measure.print_table("Counts on PostgreSQL.", ["Measure", "Result", "Target"], rows)
 
     def peers(self) -> None:
-        """Compare the rates at which one and four workers drain a backlog."""
+        """Compare the rates at which one and four workers drain a backlog. Empty jobs run at the first distance only."""
+        versions = {
+            name: measure.installed_version(name) for sizes in PEERS.values() for name in sizes if name != "journal"
+        }
+        jobs = list(PEERS)
+        for milliseconds in self.options.round_trips_ms:
+            with servers.distant(self.cluster, milliseconds) as url:
+                rows = [row for job in jobs for row in self._peer_rows(job, versions, url)]
+                caption = "Jobs per second from a backlog on PostgreSQL with default durability. The server shares the machine."
+                if "async no-op" in jobs:
+                    caption += " PgQueuer has no limit on its concurrency."
+                    jobs.remove("async no-op")
+                measure.print_table(
+                    f"{caption} {self._conditions(url)}",
+                    ["Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", *measure.RATIO_COLUMNS],
+                    rows,
+                )
+
+    def _peer_rows(self, job: str, versions: dict[str, str | None], url: str) -> list[list[str]]:
+        peers = [name for name in PEERS[job] if versions.get(name)]
+        if not peers:
+            return []
         rows = []
-        for peer, job, concurrency, count in (
-            ("pgqueuer", "async no-op", 8, 4_000),
-            ("pgqueuer", "async no-op", 64, 4_000),
-            ("procrastinate", "async no-op", 8, 1_500),
-            ("dbos", "steps", 8, 500),
-        ):
-            if self.options.quick or not (version := measure.installed_version(peer)):
-                continue
-            for workers in (1, 4):
-                cases = {system: self._rate(system, job, count, workers, concurrency) for system in ("journal", peer)}
-                rates = measure.in_rounds(cases, self.options.duration(25))
-                cells = measure.compare(rates["journal"], rates[peer])[:3]
-                rows.append([f"{peer} {version}", job, str(workers), str(concurrency), *cells])
-        measure.print_table(
-            "Jobs per second from a backlog on PostgreSQL with default durability. The server shares the machine. "
-            f"PgQueuer has no limit on its concurrency. {measure.flush_time(self.options.disk)}",
-            ["Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", measure.RATIO_COLUMNS[0]],
-            rows,
-        )
+        for workers in WORKERS[:1] if self.options.quick else WORKERS:
+            loads = [self._load(name, job, PEERS[job][name], workers) for name in ("journal", *peers)]
+            cases = {load.system: partial(self._rate, load, url) for load in loads}
+            rates = measure.in_rounds(cases, self.options.duration(40))
+            for peer in peers:
+                cells = measure.compare(rates["journal"], rates[peer], DBOS_TARGET if peer == "dbos" else None)
+                rows.append([f"{peer} {versions[peer]}", job, str(workers), str(loads[0].concurrency), *cells])
+        return sorted(rows)
+
+    def ceiling(self) -> None:
+        """Measure one journal at full load, with and without the submissions."""
+        rows = []
+        with servers.distant(self.cluster, min(self.options.round_trips_ms)) as url:
+            for workers in WORKERS:
+                load = self._load("journal", "effects", 800, workers, THREADS)
+                locked: list[bool] = []
+                cases = {"singly": partial(self._serve, load, url, locked), "backlog": partial(self._rate, load, url)}
+                rates = measure.in_rounds(cases, self.options.duration(30))
+                cells = measure.compare(rates["singly"], rates["backlog"])[:3]
+                rows.append([str(workers), *cells, f"{mean(locked):.0%}"])
+            measure.print_table(
+                f"Jobs of three effects per second in one journal, with `concurrency={THREADS}`. Another process submits "
+                f"each job singly, from {THREADS} threads. If the journal's lock is often free, the limit is the "
+                f"machine's cores. {self._conditions(url)}",
+                [
+                    "Workers",
+                    "With submissions",
+                    "From a backlog",
+                    measure.RATIO_COLUMNS[0],
+                    "Lock held, with submissions",
+                ],
+                rows,
+            )
+
+    def _serve(self, load: Load, url: str, locked: list[bool]) -> float:
+        with new_location(self.cluster) as location, connect(location, autocommit=True) as connection:
+            distant = reached_through(url, location)
+            return self.fleet.serve(load, distant, lambda: locked.append(connection.execute(_IS_LOCKED).fetchone()[0]))
 
     def baseline(self) -> None:
-        """Compare CPU times with version 0.2."""
+        """Compare CPU times with an earlier version, at the longest distance."""
         if self.options.baseline is None:
             return
-        cluster, disk = self.cluster, self.options.disk
-        measures: list[tuple[str, Callable[[Fleet], float], float | None]] = [
-            ("No-op job on PostgreSQL", lambda own: own.drain("journal", cluster, "no-op", 2_000).cpu, 0.45),
-            ("Job of 3 steps on PostgreSQL", lambda own: own.drain("journal", cluster, "steps", 400).cpu, 0.4),
-            ("Job of 3 effects on PostgreSQL", lambda own: own.drain("journal", cluster, "effects", 400).cpu, 0.85),
-            ("No-op job on LMDB", lambda own: own.drain("journal", disk, "no-op", 2_000).cpu, 0.85),
-            ("Commit of 64 job writes, server only", lambda own: own.server_cpu_of_commits(cluster, 300), 0.7),
-            ("Replay of a recorded effect on LMDB", lambda own: own.cpu_of_replay(disk, 500), None),
-            ("The same on PostgreSQL, worker only", lambda own: own.cpu_of_replay(cluster, 500), None),
-        ]
         rows = []
-        with fleet(1, self.options.baseline) as old:
-            for name, cpu, target in measures:
-                cases = {"new": partial(cpu, self.fleet), "old": partial(cpu, old)}
+        milliseconds = max(self.options.round_trips_ms)
+        with fleet(1, self.options.baseline) as old, servers.distant(self.cluster, milliseconds) as url:
+            for job, target in BASELINE_TARGETS.items():
+                load = self._load("journal", job, 2_000 if job == "no-op" else 400, 1)
+                cases = {workers: partial(self._cpu, workers, load, url) for workers in (self.fleet, old)}
                 new_cpu, old_cpu = measure.in_rounds(cases, self.options.duration(20)).values()
                 ratio = measure.ratios(new_cpu, old_cpu)
                 times = [f"{median(series) * 1e6:,.0f}" for series in (new_cpu, old_cpu)]
-                verdict = "" if target is None else measure.at_most(median(ratio), target)
-                rows.append([name, *times, measure.spread(ratio, ".2f"), verdict])
-        measure.print_table(
-            "CPU time in µs of a worker with `concurrency=8` and its server.",
-            ["Measure", "Now", "Version 0.2", *measure.RATIO_COLUMNS],
-            rows,
-        )
-
-    def scaling(self) -> None:
-        """Compare four workers with one while each flush is slow. This changes the server's settings."""
-        for setting in ("commit_delay = 40000", "commit_siblings = 0"):
-            sql(self.cluster.url, f"ALTER SYSTEM SET {setting}")
-        sql(self.cluster.url, "SELECT pg_reload_conf()")
-        cases = {workers: self._rate("journal", "no-op", 500 * workers, workers) for workers in (1, 4)}
-        rates = measure.in_rounds(cases, self.options.duration(25))
-        measure.print_table(
-            "No-op jobs per second on PostgreSQL with a flush of 40 ms and `concurrency=8`.",
-            ["4 workers", "1 worker", *measure.RATIO_COLUMNS],
-            [measure.compare(rates[4], rates[1], 2.5)],
-        )
+                rows.append([job, *times, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), target)])
+            measure.print_table(
+                f"CPU time in µs per job of a worker with `concurrency={CONCURRENCY}` and its server. The targets are "
+                f"for version 0.3 as the baseline, and a round trip of 2 ms. {self._conditions(url)}",
+                ["Job", "Now", "Baseline", *measure.RATIO_COLUMNS],
+                rows,
+            )
 
 
 def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
-    for name, part in (("lmdb", _on_lmdb), ("waiters", _waiters)):
+    for name, part in (("idle", _idle), ("waiters", _waiters)):
         if re.search(options.only, name):
             part(options)
     if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the jobs on PostgreSQL, which need psycopg and a PostgreSQL installation.")
         return
-    with servers.primary(options.disk) as cluster, fleet(4) as workers:
+    with servers.primary(options.disk) as cluster, fleet(max(WORKERS) + 1) as workers:
         suite = OnPostgres(options, cluster, workers)
-        for name in ("counts", "peers", "baseline", "scaling"):
+        for name in ("peers", "ceiling", "baseline", "counts"):
             if re.search(options.only, name):
                 getattr(suite, name)()

@@ -16,15 +16,12 @@ K = TypeVar("K")
 
 RATIO_COLUMNS = ("Ratio, min / median / max", "Target")
 
-Work = tuple[int, Callable[[], object]]
-"""A number of units, such as effects, and the function that performs them."""
-
 
 @dataclass(frozen=True)
 class Options:
     """The command-line options. `disk` and `memory` are empty directories that are deleted after the suite.
 
-    `baseline` is a checkout of version 0.2, against which some targets are defined.
+    `baseline` is a checkout of an earlier version.
     """
 
     disk: Path
@@ -32,7 +29,7 @@ class Options:
     quick: bool
     seconds: float | None
     only: str
-    webhooks: Path | None
+    round_trips_ms: Sequence[float]
     baseline: Path | None = None
 
     def duration(self, default: float) -> float:
@@ -59,14 +56,6 @@ def in_rounds(cases: Mapping[K, Callable[[], float]], seconds: float) -> dict[K,
         order.reverse()
         if time.monotonic() >= deadline:
             return results
-
-
-def cpu_seconds(prepare: Callable[..., Work], *args: object) -> float:
-    """Return the CPU time per unit of `prepare(*args)`, in all threads. The preparation is not timed."""
-    units, work = prepare(*args)
-    start = time.process_time()
-    work()
-    return (time.process_time() - start) / units
 
 
 def throughput(pool: ThreadPoolExecutor, call: Callable[[str], object], callers: int, seconds: float = 0.15) -> float:

@@ -2,6 +2,7 @@
 
 import os
 import select
+import selectors
 import shutil
 import socket
 import time
@@ -10,10 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from multiprocessing import get_context
 from pathlib import Path
+from statistics import median
 
 from tests.support import postgres
 
-DELAY_SECONDS = 0.002
 DEFAULTS = {"shared_buffers": "128MB", "max_wal_size": "1GB", "min_wal_size": "80MB"}
 """PostgreSQL's defaults for the settings that the tests reduce."""
 
@@ -34,26 +35,13 @@ def primary(directory: Path) -> Iterator[postgres.Cluster]:
 
 
 @contextmanager
-def synchronous_standby(cluster: postgres.Cluster, url: str) -> Iterator[None]:
-    """Run a standby that replicates through a URL. Afterwards, the cluster can no longer commit."""
-    standby = postgres.Cluster(standby_of=cluster)
-    (standby.directory / "postgresql.auto.conf").write_text("")
-    try:
-        standby.start(**DEFAULTS, max_connections=300, primary_conninfo=url)
-        postgres.sql(cluster.url, "ALTER SYSTEM SET synchronous_standby_names = '*'")
-        postgres.sql(cluster.url, "SELECT pg_reload_conf()")
-        while postgres.sql(cluster.url, "SELECT sync_state FROM pg_stat_replication") != [("sync",)]:
-            time.sleep(0.05)
-        yield
-    finally:
-        standby.stop()
-
-
-@contextmanager
-def distant(cluster: postgres.Cluster) -> Iterator[str]:
-    """Provide a URL of the cluster whose round trips take `DELAY_SECONDS` longer."""
+def distant(cluster: postgres.Cluster, milliseconds: float) -> Iterator[str]:
+    """Provide a URL of the cluster whose round trips take longer. Without a delay, there is no relay."""
+    if not milliseconds:
+        yield cluster.url
+        return
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        process = get_context("forkserver").Process(target=_relay, args=(listener, cluster.port))
+        process = get_context("forkserver").Process(target=_relay, args=(listener, cluster.port, milliseconds / 1000))
         process.start()
         try:
             yield cluster.url.replace(f":{cluster.port}/", f":{listener.getsockname()[1]}/")
@@ -62,29 +50,56 @@ def distant(cluster: postgres.Cluster) -> Iterator[str]:
             process.join()
 
 
-def _relay(listener: socket.socket, port: int) -> None:
-    peers: dict[socket.socket, socket.socket] = {}
-    clients = set()
+def round_trip_time(url: str) -> str:
+    """Return a sentence with the median time of an empty query."""
+    times = []
+    with postgres.connect(url, autocommit=True) as connection:
+        for _ in range(50):
+            started = time.perf_counter()
+            connection.execute("SELECT")
+            times.append(time.perf_counter() - started)
+    return f"One round trip took {median(times) * 1000:.1f} ms."
+
+
+def _relay(listener: socket.socket, port: int, delay_seconds: float) -> None:
+    """Forward each request after a delay, and each reply at once.
+
+    The delays of all requests overlap, and an idle connection costs nothing. So the relay does not penalize a system
+    for pipelining or for having many connections.
+    """
+    selector = selectors.DefaultSelector()
+    selector.register(listener, selectors.EVENT_READ)
     requests: deque[tuple[float, socket.socket, bytes]] = deque()
     while True:
-        timeout = max(requests[0][0] - time.monotonic(), 0) if requests else None
-        for source in select.select([listener, *peers], [], [], timeout)[0]:  # epoll rounds up to milliseconds
-            if source is listener:
+        timeout = None
+        if requests:  # The selector's own timeout would round up to milliseconds.
+            select.select([selector], [], [], max(requests[0][0] - time.monotonic(), 0))
+            timeout = 0
+        for key, _ in selector.select(timeout):
+            if key.fileobj is listener:
                 client, server = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
-                for end in (client, server):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                peers |= {client: server, server: client}
-                clients.add(client)
+                for source, target in ((client, server), (server, client)):
+                    source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    selector.register(source, selectors.EVENT_READ, (source, target, source is client))
                 continue
-            with suppress(OSError):  # One of the two sockets is closed.
-                if not (data := source.recv(65_536)):
-                    for end in (source, peers[source]):
-                        peers.pop(end).close()
-                elif source in clients:
-                    requests.append((time.monotonic() + DELAY_SECONDS, peers[source], data))
-                else:
-                    peers[source].sendall(data)
-        while requests and requests[0][0] <= time.monotonic():
-            _, server, data = requests.popleft()
+            source, target, is_request = key.data
+            data = b""
             with suppress(OSError):
-                server.sendall(data)
+                data = source.recv(65_536)
+            if not data:
+                selector.unregister(source)
+                source.close()
+            if is_request:
+                requests.append((time.monotonic() + delay_seconds, target, data))
+            else:
+                _forward(target, data)
+        while requests and requests[0][0] <= time.monotonic():
+            _forward(*requests.popleft()[1:])
+
+
+def _forward(target: socket.socket, data: bytes) -> None:
+    with suppress(OSError):  # The target is closed.
+        if data:
+            target.sendall(data)
+        else:
+            target.shutdown(socket.SHUT_RDWR)

@@ -1,6 +1,6 @@
 """A worker process of one job system, which `benchmarks.fleet` drives through its standard input.
 
-It imports nothing else from `benchmarks`, and only names that version 0.2 has, so that it can also run that version.
+It imports nothing else from `benchmarks`, and only names that version 0.3 has, so that it can also run that version.
 To add a system, write a class with the methods of `Journal`, and list it in `SYSTEMS`.
 """
 
@@ -14,40 +14,99 @@ import struct
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import replace
-
 COUNTER = struct.Struct("q")
 """Each worker counts its finished jobs in a shared file, so that waiting for them costs the database nothing."""
+LIMIT = 1_000
+"""A concurrency limit that is never reached."""
+WAIT_SECONDS = 0.1
+"""Long enough to suspend a job, and too short to limit a system in which a sleeping job keeps its slot."""
+POLL_SECONDS = 0.01
+_ARRIVAL_SECONDS_MAX = 20
+
+
+class Progress:
+    """Holds back the measured jobs until all workers are ready, and counts the finished jobs.
+
+    A job's argument is its number. Jobs with a negative number warm up the connections; they are not held back and do
+    not sleep.
+    """
+
+    def __init__(self, counters: mmap.mmap, offset: int) -> None:
+        self._counters, self._offset = counters, offset
+        self._finished = 0
+        self._lock = threading.Lock()
+        self.arrived, self.released = threading.Event(), threading.Event()
+        COUNTER.pack_into(counters, offset, 0)
+
+    def begin(self, order: int) -> None:
+        """Block a measured job until the measurement starts."""
+        if order >= 0 and not self.released.is_set():
+            self.arrived.set()
+            self.released.wait()
+
+    def finish(self) -> None:
+        """Count a job."""
+        with self._lock:
+            self._finished += 1
+            COUNTER.pack_into(self._counters, self._offset, self._finished)
 
 
 class Journal:
-    """This library. `job` is "no-op", "async no-op", "steps" or "effects"; the last two make three calls."""
+    """This library. It runs every kind of job."""
 
-    def __init__(self, location: str, job: str, concurrency: int, finish: Callable[[], None]) -> None:
+    def __init__(self, location: str, job: str, concurrency: int, progress: Progress) -> None:
         from journal import App
 
         self._app = app = App(location, concurrency=concurrency)
-        declare: Any = {"steps": app.step, "effects": app.effect}.get(job)
-        calls = [declare(name=name)(_send) for name in ("charge", "ship", "mail")] if declare else []
+        options: dict[str, Any] = {}
+        calls: list[Any] = []
+        match job:
+            case "steps":
+                calls = [app.step(name=name)(_send) for name in ("charge", "ship", "mail")]
+            case "effects":
+                calls = [app.effect(name=name)(_send) for name in ("charge", "ship", "mail")]
+            case "limited effect":
+                calls = [app.effect(name="charge", limit=app.limit("provider", concurrency=LIMIT))(_send)]
+            case "limited handler":
+                options["limit"] = app.limit("provider", concurrency=LIMIT)
+            case "ordered":
+                options["ordered_by"] = str
+            case "realistic":
+                limit = app.limit("provider", concurrency=LIMIT)
+                charge, ship = (app.effect(name=name, limit=limit)(_send) for name in ("charge", "ship"))
+
+                def wait(order: int) -> None:
+                    if order >= 0:
+                        app.sleep("delay", WAIT_SECONDS)
+
+                calls = [app.step(name="price")(_send), charge, wait, ship]
 
         def work(order: int) -> None:
+            progress.begin(order)
             for call in calls:
                 call(order)
-            finish()
+            progress.finish()
 
-        async def work_async(_order: int) -> None:
-            finish()
+        async def work_async(order: int) -> None:
+            work(order)
 
-        app.handler("orders", name="work")(work_async if job == "async no-op" else work)
+        self._work = app.handler("orders", name="work", **options)(work_async if job == "async no-op" else work)
         app.journal.head()
 
-    def submit(self, count: int) -> None:
+    def submit(self, orders: range) -> None:
         """Create the tables if necessary, and queue jobs."""
-        self._app.journal.append_all("orders", [(str(number), number) for number in range(count)])
+        self._work.submit_all((str(order), order) for order in orders)
+
+    def submit_singly(self, orders: range, threads: int) -> None:
+        """Call `submit` once for each job."""
+        with ThreadPoolExecutor(threads) as pool:
+            list(pool.map(lambda order: self._work.submit(order, id=str(order)), orders))
 
     def working(self) -> contextlib.AbstractContextManager[Any]:
         """Run a worker for the duration of a `with` block."""
@@ -91,9 +150,9 @@ class _AsyncSystem:
 class PgQueuer(_AsyncSystem):
     """PgQueuer on asyncpg, with its default batch size and no limit on concurrency."""
 
-    def __init__(self, location: str, _job: str, _concurrency: int, finish: Callable[[], None]) -> None:
+    def __init__(self, location: str, _job: str, _concurrency: int, progress: Progress) -> None:
         super().__init__()
-        self._finish = finish
+        self._progress = progress
         self._queries = self._wait(self._connect(location))
 
     async def _connect(self, location: str) -> Any:
@@ -104,10 +163,12 @@ class PgQueuer(_AsyncSystem):
         self._stack.push_async_callback(connection.close)
         return pgqueuer.Queries(pgqueuer.AsyncpgDriver(connection))
 
-    def submit(self, count: int) -> None:
+    def submit(self, orders: range) -> None:
         """Create the tables, and queue jobs."""
         self._wait(self._queries.install())
-        self._wait(self._queries.enqueue(["work"] * count, [b"%d" % number for number in range(count)], [0] * count))
+        self._wait(
+            self._queries.enqueue(["work"] * len(orders), [b"%d" % order for order in orders], [0] * len(orders))
+        )
 
     @contextlib.asynccontextmanager
     async def _working(self) -> AsyncIterator[None]:
@@ -115,8 +176,9 @@ class PgQueuer(_AsyncSystem):
 
         manager = pgqueuer.QueueManager(self._queries)
 
-        async def work(_job: Any) -> None:
-            self._finish()
+        async def work(job: Any) -> None:
+            self._progress.begin(int(job.payload))
+            self._progress.finish()
 
         manager.entrypoint("work")(work)
         task = asyncio.create_task(manager.run())
@@ -128,23 +190,24 @@ class PgQueuer(_AsyncSystem):
 class Procrastinate(_AsyncSystem):
     """Procrastinate on psycopg."""
 
-    def __init__(self, location: str, _job: str, concurrency: int, finish: Callable[[], None]) -> None:
+    def __init__(self, location: str, _job: str, concurrency: int, progress: Progress) -> None:
         import procrastinate
 
         super().__init__()
         self._app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=location))
         self._concurrency = concurrency
 
-        async def work(order: int) -> None:  # noqa: ARG001 - passed by name
-            finish()
+        async def work(order: int) -> None:
+            progress.begin(order)
+            progress.finish()
 
         self._work = self._app.task(name="work")(work)
         self._wait(self._stack.enter_async_context(self._app.open_async()))
 
-    def submit(self, count: int) -> None:
+    def submit(self, orders: range) -> None:
         """Create the tables, and queue jobs."""
         self._wait(self._app.schema_manager.apply_schema_async())
-        self._wait(self._work.batch_defer_async(*({"order": number} for number in range(count))))
+        self._wait(self._work.batch_defer_async(*({"order": order} for order in orders)))
 
     @contextlib.asynccontextmanager
     async def _working(self) -> AsyncIterator[None]:
@@ -157,29 +220,37 @@ class Procrastinate(_AsyncSystem):
 
 
 class Dbos:
-    """DBOS, with workflows of three steps in a queue that it polls every 10 ms."""
+    """DBOS, with the realistic job as a workflow in a queue, and a connection for each slot.
 
-    def __init__(self, location: str, _job: str, concurrency: int, finish: Callable[[], None]) -> None:
+    DBOS limits a queue's workflows, not single calls. A child workflow for each call would be the exact equivalent, but
+    costs much more. So the limit is on the job's queue, and the effects are steps, which record no intent.
+    """
+
+    def __init__(self, location: str, _job: str, concurrency: int, progress: Progress) -> None:
         from dbos import DBOS
 
         self._location, self._concurrency = location, concurrency
-        step = DBOS.step(name="send")(_send)
+        price, charge, ship = (DBOS.step(name=name)(lambda order: _send(order)) for name in ("price", "charge", "ship"))  # noqa: PLW0108 - DBOS marks each function
 
         def work(order: int) -> None:
-            for _ in range(3):
-                step(order)
-            finish()
+            progress.begin(order)
+            price(order)
+            charge(order)
+            if order >= 0:
+                DBOS.sleep(WAIT_SECONDS)
+            ship(order)
+            progress.finish()
 
         DBOS.workflow(name="work")(work)
 
-    def submit(self, count: int) -> None:
+    def submit(self, orders: range) -> None:
         """Create the tables, and queue jobs."""
         from dbos import DBOSClient, run_dbos_database_migrations
 
         run_dbos_database_migrations(self._location)
         client = DBOSClient(system_database_url=self._location)
-        for number in range(count):
-            client.enqueue({"queue_name": "orders", "workflow_name": "work", "app_version": "1"}, number)
+        for order in orders:
+            client.enqueue({"queue_name": "orders", "workflow_name": "work", "app_version": "1"}, order)
         client.destroy()
 
     @contextlib.contextmanager
@@ -187,20 +258,86 @@ class Dbos:
         """Run a worker for the duration of a `with` block."""
         from dbos import DBOS
 
-        config: Any = {"name": "benchmark", "system_database_url": self._location, "log_level": "ERROR"}
-        DBOS(config=config | {"application_version": "1", "executor_id": str(os.getpid())})
+        config: Any = {
+            "name": "benchmark",
+            "system_database_url": self._location,
+            "sys_db_pool_size": self._concurrency + 4,
+            "log_level": "ERROR",
+            "application_version": "1",
+            "executor_id": str(os.getpid()),
+        }
+        DBOS(config=config)
         DBOS.launch()
-        DBOS.register_queue("orders", worker_concurrency=self._concurrency, polling_interval_sec=0.01)
+        DBOS.register_queue(
+            "orders", concurrency=LIMIT, worker_concurrency=self._concurrency, polling_interval_sec=POLL_SECONDS
+        )
         yield
 
     def close(self) -> None:
         """Disconnect."""
         from dbos import DBOS
 
-        DBOS.destroy(destroy_registry=True)
+        DBOS.destroy(destroy_registry=True, workflow_completion_timeout_sec=5)
 
 
-SYSTEMS: dict[str, Any] = {"journal": Journal, "pgqueuer": PgQueuer, "procrastinate": Procrastinate, "dbos": Dbos}
+class Absurd:
+    """Absurd, with tasks of three steps.
+
+    The threads of one client take turns on its only connection, so each slot gets a client of its own.
+    """
+
+    def __init__(self, location: str, _job: str, concurrency: int, progress: Progress) -> None:
+        self._location, self._concurrency, self._progress = location, concurrency, progress
+
+    def _work(self, order: int, context: Any) -> None:
+        self._progress.begin(order)
+        for name in ("charge", "ship", "mail"):
+            context.step(name, partial(_send, order))
+        self._progress.finish()
+
+    def submit(self, orders: range) -> None:
+        """Create the tables, and queue jobs."""
+        import absurd_sdk
+        import absurdctl
+        import psycopg
+
+        with psycopg.connect(self._location) as connection:
+            connection.execute(absurdctl.BUNDLED_SCHEMA_SQL)
+            client = absurd_sdk.Absurd(connection)
+            client.create_queue()
+            client.register_task("work")(self._work)
+            for order in orders:
+                client.spawn("work", order)
+
+    @contextlib.contextmanager
+    def working(self) -> Iterator[None]:
+        """Run a worker for the duration of a `with` block."""
+        import absurd_sdk
+
+        with contextlib.ExitStack() as stack:
+            clients = [absurd_sdk.Absurd(self._location) for _ in range(self._concurrency)]
+            for client in clients:
+                stack.callback(client.close)
+                client.register_task("work")(self._work)
+            pool = stack.enter_context(ThreadPoolExecutor(self._concurrency))
+            workers = [pool.submit(client.start_worker, poll_interval=POLL_SECONDS) for client in clients]
+            yield
+            for client in clients:
+                client.stop_worker()
+            for worker in workers:
+                worker.result()
+
+    def close(self) -> None:
+        """Do nothing, because `working` disconnects."""
+
+
+SYSTEMS: dict[str, Any] = {
+    "journal": Journal,
+    "pgqueuer": PgQueuer,
+    "procrastinate": Procrastinate,
+    "dbos": Dbos,
+    "absurd-sdk": Absurd,
+}
 
 
 class Process:
@@ -208,78 +345,37 @@ class Process:
 
     def __init__(self, counters: mmap.mmap, number: int) -> None:
         self._counters, self._offset = counters, number * COUNTER.size
-        self._finished = 0
-        self._lock = threading.Lock()
         self._stack = contextlib.ExitStack()
-
-    def _finish(self) -> None:
-        with self._lock:
-            self._finished += 1
-            COUNTER.pack_into(self._counters, self._offset, self._finished)
 
     def open(self, system: str, location: str, job: str, concurrency: int) -> None:
         """Connect to a location."""
-        self._finished = 0
-        COUNTER.pack_into(self._counters, self._offset, 0)
-        self._system = SYSTEMS[system](location, job, concurrency, self._finish)
+        self._progress = Progress(self._counters, self._offset)
+        self._system = SYSTEMS[system](location, job, concurrency, self._progress)
 
-    def submit(self, count: int) -> None:
-        """Queue jobs."""
-        self._system.submit(count)
+    def submit(self, first: int, end: int) -> None:
+        """Queue jobs in the fastest way."""
+        self._system.submit(range(first, end))
+
+    def submit_singly(self, count: int, threads: int) -> None:
+        """Queue jobs with one call each."""
+        self._system.submit_singly(range(count), threads)
 
     def start(self) -> None:
         """Start the worker."""
-        self._cpu = time.process_time()
         self._stack.enter_context(self._system.working())
 
+    def warm_up(self) -> None:
+        """Wait for the first measured job, unless the other workers have taken all of them."""
+        self._progress.arrived.wait(_ARRIVAL_SECONDS_MAX)
+
+    def release(self) -> None:
+        """Let the measured jobs run."""
+        self._cpu = time.process_time()
+        self._progress.released.set()
+
     def cpu(self) -> float:
-        """Return the CPU time since the worker was started."""
+        """Return the CPU time since `release`."""
         return time.process_time() - self._cpu
-
-    def commit_jobs(self, location: str, commits: int) -> None:
-        """Make commits of 64 writes, which alternately claim and complete jobs."""
-        import journal
-        from journal._format.records import JobRecord
-        from journal._store import Pending, Write, index_keys
-
-        with journal.open(location) as j:
-            store: Any = j._store  # noqa: SLF001 - the API cannot choose the size of a batch
-            for first in range(0, 32 * commits, 64):
-                jobs = [
-                    JobRecord("work", "s", 1, str(n), n, 1, 1, status="running", place="claimed", owner=1)
-                    for n in range(first, first + 64)
-                ]
-                claims: Any = [Pending(Write({index_keys(job)[0]: 0}, [job])) for job in jobs]
-                store.commit(claims.copy, time.monotonic() + 60)
-                endings = []
-                for job, claim in zip(jobs, claims, strict=True):
-                    keys, position = index_keys(job), claim.result.position
-                    ended = replace(job, status="completed", owner=0, result=b"null", previous=position)
-                    endings.append(Pending(Write({keys[0]: position}, [ended], [(key, None) for key in keys])))
-                store.commit(endings.copy, time.monotonic() + 60)
-
-    def replay(self, location: str, calls: int) -> float:
-        """Return the CPU time that it takes to replay one recorded effect."""
-        from journal import App
-
-        app, executions = App(location, concurrency=1), 20
-        send: Any = app.effect(name="send")(_send)
-
-        @app.handler("campaigns")
-        def campaign(_: int) -> None:
-            for number in range(calls):
-                send(number)
-            for number in range(executions):
-                app.wait_for(str(number))
-
-        with contextlib.closing(app):
-            job = campaign.submit(1, id="1")
-            app.recover()
-            started = time.process_time()
-            for number in range(executions):
-                job.deliver(str(number))
-                app.recover()
-            return (time.process_time() - started) / executions / calls
 
     def close(self) -> None:
         """Stop the worker and disconnect."""

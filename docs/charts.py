@@ -11,8 +11,8 @@ RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results" / "job
 CHART = pathlib.Path(__file__).parent / "peers.svg"
 
 HEADER = "| Peer | Job | Workers | Concurrency | Journal | Peer's rate |"
-JOBS = {"async no-op": "Empty jobs", "steps": "Jobs of three steps"}
-PEERS = {"dbos": "DBOS", "pgqueuer": "PgQueuer"}
+JOBS = {"async no-op": "Empty jobs", "steps": "Jobs of three steps", "realistic": "A step, two limited effects, a wait"}
+PEERS = {"absurd-sdk": "Absurd", "dbos": "DBOS", "pgqueuer": "PgQueuer"}
 
 WIDTH = 760
 MARGIN = 20
