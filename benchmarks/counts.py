@@ -19,6 +19,8 @@ from journal.testing import ManualClock
 JOBS = 200
 NewUrl = Callable[[], str]
 """Returns the URL of a new journal."""
+Declare = Callable[[App], dict[str, Any]]
+"""Returns the options of a handler. Under "call" is the function that the handler calls, if there is one."""
 
 
 class Count(NamedTuple):
@@ -144,6 +146,107 @@ def lost_claims(new_url: NewUrl, jobs: int = 3_000) -> Iterator[Count]:
     yield Count("Lost claims per 100 jobs, with 4 workers", 100 * len(lost) / jobs, 1)
 
 
+@contextlib.contextmanager
+def _distant_server() -> Iterator[list[str]]:
+    """Delay the statements of all threads by 10 ms, and list them."""
+    statements: list[str] = []
+    client = handle.import_postgres("client")
+    execute = client.Client.execute
+
+    def delay(self: Any, sql: str, *arguments: Any) -> Any:
+        statements.append(sql)
+        time.sleep(0.01)
+        return execute(self, sql, *arguments)
+
+    with mock.patch.object(client.Client, "execute", delay):
+        yield statements
+
+
+def _run_workers(apps: list[App], done: list[int], jobs: int) -> list[str]:
+    """Return the statements that a worker of each app sends to a distant server until `done` has all jobs."""
+    with contextlib.ExitStack() as stack:
+        for app in apps:
+            app.journal.head()
+        statements = stack.enter_context(_distant_server())
+        for app in apps:
+            stack.enter_context(app.worker())
+        while len(done) < jobs:
+            time.sleep(0.01)
+    return statements
+
+
+def _limited_call(app: App, kind: str, *, by_number: bool = False, **bounds: Any) -> Callable[[int], object]:
+    limit: Any = app.limit("provider", **bounds)
+    if by_number:
+        limit = limit.by(lambda number: number)
+    call: Callable[[int], object] = getattr(app, kind)(name="call", limit=limit)(lambda number: number)
+    return call
+
+
+def _drain_backlog(url: str, declare: Declare, jobs: int, workers: int = 1) -> list[str]:
+    """Return the statements with which workers of 32 slots run some jobs."""
+    done: list[int] = []
+
+    def declare_handler(app: App) -> Any:
+        options = declare(app)
+        call = options.pop("call", abs)
+
+        def work(number: int) -> None:
+            call(number)
+            done.append(number)
+
+        return app.handler(name="work", **options)(work)
+
+    with contextlib.ExitStack() as stack:
+        apps = [stack.enter_context(contextlib.closing(App(url, concurrency=32))) for _ in range(workers)]
+        handlers = list(map(declare_handler, apps))
+        handlers[0].submit_all((str(number), number) for number in range(jobs))
+        return _run_workers(apps, done, jobs)
+
+
+FEATURES: dict[str, tuple[Declare, float]] = {
+    "an effect with a concurrency limit": (lambda app: {"call": _limited_call(app, "effect", concurrency=1_000)}, 1.6),
+    "an effect with a rate limit": (lambda app: {"call": _limited_call(app, "effect", rate=(10**6, 1))}, 1.3),
+    "an effect with limit.by": (lambda app: {"call": _limited_call(app, "effect", by_number=True, concurrency=1)}, 1.6),
+    "a step with a limit": (lambda app: {"call": _limited_call(app, "step", concurrency=1_000)}, 1.6),
+    "a handler with a limit": (lambda app: {"limit": app.limit("jobs", concurrency=1_000)}, 0.8),
+    "a handler with limit.by": (lambda app: {"limit": app.limit("jobs", concurrency=1).by(str)}, 0.8),
+    "ordered_by": (lambda _: {"ordered_by": str}, 1.0),
+    "a priority": (lambda _: {"priority": lambda number: number % 3}, 0.8),
+}
+"""How to declare each kind of job, and its most round trips. No limit is reached, and all keys are distinct."""
+
+
+def features(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
+    """Drain a backlog of each kind of job with one worker. Polls are included."""
+    for name, (declare, target) in FEATURES.items():
+        yield Count(f"Round trips per job with {name}", len(_drain_backlog(new_url(), declare, jobs)) / jobs, target)
+
+
+def wake_up(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
+    """Resume jobs after a sleep with one worker. Polls are included."""
+    clock = ManualClock()
+    done: list[int] = []
+    with contextlib.closing(App(new_url(), concurrency=32, clock=clock)) as app:
+
+        @app.handler
+        def work(number: int) -> None:
+            app.sleep("nap", 60)
+            done.append(number)
+
+        work.submit_all((str(number), number) for number in range(jobs))
+        app.recover()
+        clock.advance(60)
+        yield Count("Round trips per job to resume after a sleep", len(_run_workers([app], done, jobs)) / jobs, 1.8)
+
+
+def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
+    """Drain a backlog with four workers, whose effects share a limit that is never reached."""
+    declare, _ = FEATURES["an effect with a concurrency limit"]
+    commits = _drain_backlog(new_url(), declare, jobs, workers=4).count(handle.import_postgres("session").COMMIT)
+    yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2.5)
+
+
 def threads(new_url: NewUrl) -> Iterator[Count]:
     """Gather 1,000 async steps."""
     before = threading.active_count()
@@ -190,4 +293,4 @@ def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
     yield Count("Round trips per job to delete and forget it", total / jobs, 0.5)
 
 
-MEASURES = (per_job, resume, deletion, handlers, lost_claims, threads)
+MEASURES = (per_job, resume, deletion, handlers, lost_claims, features, wake_up, shared_limit, threads)

@@ -174,25 +174,42 @@ class Decision(msgspec.Struct, frozen=True):
 
     `decide` is pure and may be called again. It sees earlier writes of the same commit. Its second argument is a cache
     that it shares with the other decisions of that commit, and that is discarded if the commit is not completed.
-    The result of `head` is only a lower bound: unrelated records may be appended before the write.
+    The result of `head` is only a lower bound: unrelated records may be appended before the write. A remote store may
+    call `decide` ahead of time and interrupt it at its first read, so it must not call a user's function before that.
 
     Attributes:
         decide: Computes the write.
-        prefetch: The number of reads, from the first, that a remote store may send together with those of other
-            decisions. To find them, it calls `decide` ahead of time and interrupts it at a read, so `decide` must not
-            call a user's function before these reads.
+        merges: Whether a remote store may make one write of this and other such decisions, and apply that out of turn.
+            The cache then has a `Merge`. Any read may be interrupted, so `decide` must call no user's function at all.
+            Its write must have no operations and no rewrites.
     """
 
     decide: Callable[[Reader, dict[Any, Any]], Write]
-    prefetch: int = 1
+    merges: bool = False
+
+
+class Merge(msgspec.Struct):
+    """What merged decisions share.
+
+    Attributes:
+        reader: Reads the state before all of their writes.
+        state: Set by the decisions. After the last one, its method `finish` returns the write that follows theirs.
+    """
+
+    reader: Reader
+    state: Any = None
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
-    """A durable write, with the position of its first record and the sequence of its first operation."""
+    """A durable write, with the position of its first record and the sequence of its first operation.
+
+    If its decision was merged with others, `shared` is the receipt of the write for their `Merge.state`.
+    """
 
     write: Write
     position: int
     sequence: int = 0
+    shared: Receipt | None = None
 
 
 class Conflict(msgspec.Struct, frozen=True, gc=False):

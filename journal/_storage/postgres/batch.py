@@ -117,7 +117,7 @@ class Batch(msgspec.Struct):
 
     def reserve(self, write: Write, ranges: Iterable[KeyRange]) -> None:
         """Reserve `ranges` and the keys that `write` changes, if it has to be tried again. It must be the last write."""
-        changes, _, streams = _changes_of(write, 0)
+        changes, _, streams = changes_of(write, 0)
         for low, high in {*ranges, *map(key_range, changes), *map(key_range, streams)}:
             self._wanted.append(
                 binary.to_composite(binary.integer(self._count - 1), binary.bytea(low), binary.bytea(high))
@@ -202,7 +202,7 @@ class _Stage(msgspec.Struct):
 
     def add(self, number: int, write: Write, bodies: list[bytes]) -> bool:
         """Add a write with its encoded records. Return false, and add nothing, if it depends on an earlier write."""
-        changes, values, streams = _changes_of(write, len(self._records))
+        changes, values, streams = changes_of(write, len(self._records))
         if self.writes:
             keys = [*write.guards, *changes]
             changed = self._changes.keys()
@@ -276,7 +276,7 @@ class _Stage(msgspec.Struct):
         )
 
 
-def _changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dict[bytes, bytes], dict[bytes, int]]:
+def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dict[bytes, bytes], dict[bytes, int]]:
     """Return the rows that a write changes, if it follows `records_before` records in its stage.
 
     Returns:

@@ -7,10 +7,12 @@ that is out of date only causes a retry.
 
 from __future__ import annotations
 
+import contextlib
+import copy
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -19,8 +21,8 @@ from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.session import ServerSession
 from journal._store import Decision, KeyRange, Pending, Reader
 
-_PREFETCH_DECISIONS_MAX: Final = 64
-"""Bounds the size of a reply, to which each decision can add a page."""
+DECISIONS_MAX: Final = 64
+"""The decisions whose queries are sent together. Each can add a page to the reply."""
 
 Results = dict[bytes, msgspec.Raw]
 """The result of each query that has been sent."""
@@ -44,6 +46,18 @@ class DecisionReader(QueryReader):
         self._session = session
         self._results = results
         self._changed = changed
+        self._unsent: list[bytes] | None = None
+
+    def for_part(self, changed: list[bytes], unsent: list[bytes]) -> DecisionReader:
+        """Return a reader for a part of the decision. It adds a new query to `unsent`, and raises `UnknownResultError`."""
+        reader = copy.copy(self)
+        reader._changed, reader._unsent = changed, unsent  # noqa: SLF001 - the same class
+        return reader
+
+    def send(self, queries: Iterable[bytes]) -> None:
+        """Run some queries in one round trip, and keep their results."""
+        distinct = list(dict.fromkeys(queries))
+        self._results.update(zip(distinct, self._session.read_unconfirmed(distinct), strict=True))
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query, unless its result is known. Raise `DependencyError` if `ranges` contain a changed key."""
@@ -54,73 +68,54 @@ class DecisionReader(QueryReader):
         if query is HEAD_QUERY:
             return unpack(self._session.read_unconfirmed([query])[0])
         if query not in self._results:
-            (self._results[query],) = self._session.read_unconfirmed([query])
+            if self._unsent is not None:
+                self._unsent.append(query)
+                raise UnknownResultError
+            self.send([query])
         self.reads[query] = sha256(self._results[query]).digest()
         return unpack(self._results[query])
 
 
-class _UnknownResultError(BaseException):
+class UnknownResultError(BaseException):
     """Ends a function at the first query that has not been sent."""
 
 
 class _PrefetchReader(QueryReader):
-    """Runs functions up to their first query that has no result yet, and collects those queries in `unsent`."""
+    """Ends each function at its first query, and collects those queries in `unsent`."""
 
-    def __init__(self, results: Results) -> None:
+    def __init__(self) -> None:
         self.unsent: dict[bytes, None] = {}
-        self.has_read = False
-        self._results = results
-
-    def run(self, function: Callable[[Reader], Any]) -> bool:
-        """Run a function, and return whether it was interrupted. `has_read` is then whether it got any result."""
-        self.has_read = False
-        try:
-            function(self)
-        except _UnknownResultError:
-            return True
-        return False
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
-        if query not in self._results:
-            self.unsent[query] = None
-            raise _UnknownResultError
-        self.has_read = True
-        return unpack(self._results[query])
+        self.unsent[query] = None
+        raise UnknownResultError
 
 
 def prefetch(session: ServerSession, writes: Sequence[Pending]) -> Results:
-    """Send the first queries of the decisions among `writes`, with one round trip for each level of `Decision.prefetch`.
+    """Send the first queries of the decisions among `writes` that are not merged, in one round trip.
 
-    If a decision raises an exception that cannot be caused by an outdated read, that becomes its result.
+    If a decision raises an exception before it reads, that becomes its result.
     """
-    results: Results = {}
-    waiting = [(pending, pending.request) for pending in writes if isinstance(pending.request, Decision)]
-    del waiting[_PREFETCH_DECISIONS_MAX:]
-    level = 0
-    while True:
-        level += 1
-        waiting = [(pending, decision) for pending, decision in waiting if decision.prefetch >= level]
-        if len(waiting) < 2:
-            return results
-        reader = _PrefetchReader(results)
-        waiting = [(pending, decision) for pending, decision in waiting if _decide_ahead(pending, decision, reader)]
-        if reader.unsent:
-            results.update(zip(reader.unsent, session.read_unconfirmed(list(reader.unsent)), strict=True))
+    waiting = [each for each in writes if isinstance(each.request, Decision) and not each.request.merges]
+    if len(waiting) < 2:
+        return {}
+    reader = _PrefetchReader()
+    for pending in waiting[:DECISIONS_MAX]:
+        try:
+            cast("Decision", pending.request).decide(reader, {})
+        except UnknownResultError:
+            pass
+        except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
+            pending.result = error
+    if not reader.unsent:
+        return {}
+    return dict(zip(reader.unsent, session.read_unconfirmed(list(reader.unsent)), strict=True))
 
 
 def first_queries(functions: Iterable[Callable[[Reader], Any]]) -> list[bytes]:
     """Return the first queries of functions. The functions must read something, and do nothing else before."""
-    reader = _PrefetchReader({})
+    reader = _PrefetchReader()
     for function in functions:
-        reader.run(function)
+        with contextlib.suppress(UnknownResultError):
+            function(reader)
     return list(reader.unsent)
-
-
-def _decide_ahead(pending: Pending, decision: Decision, reader: _PrefetchReader) -> bool:
-    """Run a decision up to its first unsent query, and return whether it has one."""
-    try:
-        return reader.run(lambda source: decision.decide(source, {}))
-    except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
-        if not (reader.has_read and isinstance(error, Exception)):
-            pending.result = error
-    return False

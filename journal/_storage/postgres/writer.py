@@ -3,7 +3,7 @@
 A `Decision` runs without a lock. The server repeats its reads under the writer lock, and asks for a retry if a result
 differs. A retried write *reserves* its keys briefly, so that other writers cannot starve it. A decision that reads a
 row which an earlier write of its batch changes is moved to the next batch, because that row's position is not known
-yet.
+yet. Decisions that allow it avoid this by becoming one write; see `merging`.
 
 Batches are numbered, and the server stores the result as a *receipt*. If a reply is lost, the client resends the batch
 and gets the stored result. If the client gives up, its next batch makes the server reject the lower number.
@@ -29,7 +29,8 @@ from journal._storage.postgres.client import (
     NOT_CONNECTED,
     StatementError,
 )
-from journal._storage.postgres.decisions import DecisionReader, DependencyError, Results, prefetch
+from journal._storage.postgres.decisions import DECISIONS_MAX, DecisionReader, DependencyError, Results, prefetch
+from journal._storage.postgres.merging import Merger
 from journal._storage.postgres.session import COMMIT, ServerSession, Witness
 from journal._storage.rewrites import affected_positions, plan_rewrites
 from journal._store import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
@@ -67,6 +68,22 @@ class Writer:
 
     def commit(self, reader: Reader, writes: Sequence[Pending], deadline: float) -> None:
         """Commit a batch of writes, and set the result of each. See `Store.commit`."""
+        parts = [each for each in writes if isinstance(each.request, Decision) and each.request.merges]
+        while len(parts) > 1:
+            merger = Merger(parts[:DECISIONS_MAX], self._is_outdated)
+            others = [each for each in writes if each.result is None and each not in parts]
+            try:
+                self._commit_in_order(reader, [merger.pending, *others], deadline)
+                merger.distribute()
+            except BaseException:  # A signal handler may have raised, even during `distribute`.
+                merger.distribute()
+                raise
+            if not any(part.result is not None for part in parts):
+                break
+            parts = [part for part in parts if part.result is None]
+        self._commit_in_order(reader, [each for each in writes if each.result is None], deadline)
+
+    def _commit_in_order(self, reader: Reader, writes: Sequence[Pending], deadline: float) -> None:
         queue = list(map(_Entry, writes))
         cache: dict[Any, Any] = {}
         sent_seconds, is_first = 0.0, True
@@ -120,8 +137,7 @@ class Writer:
                         continue
                     entry.outcome = error
             write = entry.outcome if isinstance(entry.outcome, Write) else Write()
-            is_outdated = write.restored_at not in (None, self._session.witness.restored_at)
-            if is_outdated or (self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write)):
+            if self._is_outdated(write):
                 entry.pending.result = Conflict.of(write, reader.get(list(write.guards)))
                 continue
             plan = None
@@ -141,6 +157,12 @@ class Writer:
             if batch.is_closed or batch.size >= _BATCH_BYTES_MAX:
                 break
         return entries, batch
+
+    def _is_outdated(self, write: Write) -> bool:
+        """Return whether a write was made without knowing of a restore or of lost commits."""
+        if write.restored_at not in (None, self._session.witness.restored_at):
+            return True
+        return self._incarnation[1] not in ("", write.incarnation) and _opens_intent(write)
 
     def _send(self, witness: Witness, entries: list[_Entry], batch: Batch, reserve_for: int | None) -> None:
         """Send a batch, and set the result of each entry that needs no further attempt."""

@@ -135,8 +135,8 @@ def test_batch_with_conflicts_is_answered_at_once(
     assert found == [[1, None], [2, None], [None, None]]
 
 
-@pytest.mark.parametrize("prefetch, round_trips", [(0, 1 + 8 + 1), (1, 1 + 8 + 1), (2, 2 + 1)])
-def test_decisions_share_their_reads(open_journal: Open, network: Network, prefetch: int, round_trips: int) -> None:
+@pytest.mark.parametrize("merges, round_trips", [(False, 1 + 8 + 1), (True, 2 + 1)])
+def test_decisions_share_their_reads(open_journal: Open, network: Network, merges: bool, round_trips: int) -> None:
     def decide(name: str, reader: Reader, _: object) -> Write:
         assert reader.get([CURSORS + b"shared"]) == reader.get([STEPS + encode_key(name)]) == [None]
         return step(name)
@@ -144,7 +144,7 @@ def test_decisions_share_their_reads(open_journal: Open, network: Network, prefe
     j = open_journal()
     network.count = 0
 
-    results = commit(j, *[Decision(partial(decide, name), prefetch) for name in "abcdefgh"])
+    results = commit(j, *[Decision(partial(decide, name), merges) for name in "abcdefgh"])
 
     assert network.count == round_trips
     assert [receipt.position for receipt in results] == list(range(1, 9))

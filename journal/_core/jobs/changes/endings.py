@@ -8,7 +8,7 @@ import msgspec
 
 from journal import _store as store
 from journal._core.effects.ledger import is_open, may_still_happen, read_effect
-from journal._core.jobs.limits.limits import LimitStates, has_just_joined
+from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.states import Transition, change, claim_position, combine, fresh_budgets, supersede
@@ -102,11 +102,11 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
     job = claim.record
     key = key_of(job)
 
-    def decide(reader: Reader, _: object) -> Write:
+    def decide(reader: Reader, cache: dict[Any, Any]) -> Write:
         row, watched = reader.get([JOBS + key, WATCHED + key])
         if row is None or row.record.owner != job.owner or claim_position(row) != claim_position(claim):
             return Write()
-        counts = LimitStates(reader, at, app)
+        counts = LimitStates.of(app, reader, cache)
         if not ending.has_used_reservations:
             counts.cancel_reservations(job.awaited_limits, key)
         counts.release(job.counts, job.owner, job.permit)
@@ -124,7 +124,7 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
             writes = _suspend(reader, row, ending, at, counts)
         return combine([*writes, *counts.writes(), Write(restored_at=ending.restored_at)])
 
-    return Decision(decide, prefetch=2 if ending.awaited_limits else 1)
+    return Decision(decide, merges=True)
 
 
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
@@ -146,10 +146,6 @@ def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, count
     if state and state.position > row.position and _was_resolved(state.record, ending.reason):
         return [change(row, "release", at, awaited_limits=(), **fresh_budgets(job))]
     lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
-    if (
-        not job.awaited_limits and not job.counts
-    ):  # It has nothing to give up, so a count that has waiters does not change.
-        lines = [key for key in lines if not has_just_joined(reader, key, job.priority, ending.limited_since)]
     for count in counts.load(lines):
         counts.add_waiter(count, ending.awaited_limits, key)
     writes = [topics.watch(ending.topics)]

@@ -28,7 +28,7 @@ from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
 from journal._format.records import FINISHED, JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, Decision, LastPage, Reader, Row, SpaceClass, Store, Write, checked, index_keys
+from journal._store import PAGE_RECORDS, Decision, LastPage, Merge, Reader, Row, SpaceClass, Store, Write, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
 """How long a woken job has to reach its call. After that it keeps its place in line, but not its slot."""
@@ -39,10 +39,6 @@ That bounds the size of a record, and costs at most 1/64 of the rate.
 """
 _EXTRA_WAITERS: Final = 16
 """Waiters that are read beyond the free capacity, because some may turn out to need another count first."""
-_END_OF_LINE_NS: Final = 1_000_000_000
-"""The jobs that have joined a line within this time are its end."""
-_EQUAL_TIMES_NS: Final = 100_000_000
-"""Jobs that get in line within one such interval ask the same query, so that a remote store has to answer only one."""
 
 
 def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[bytes, ...]:
@@ -60,19 +56,6 @@ def counts_for(ctx: Context, uses: Iterable[LimitUse], subject: Any) -> tuple[by
 def is_shared(count: bytes) -> bool:
     """Return whether a count is that of a whole limit, and not of one `by` value."""
     return not keys.split_count_key(count)[1]
-
-
-def has_just_joined(reader: Reader, count: bytes, priority: int, since: int) -> bool:
-    """Return whether a job with this priority got in line for a count shortly before the time `since`.
-
-    If so, a newer call can get in line too without reading the count. That changes with every start, so on PostgreSQL a
-    decision that reads it often has to be repeated, and delays the calls that may start.
-    """
-    since -= since % _EQUAL_TIMES_NS
-    prefix = keys.waiters_prefix(Topic.LIMIT + count)
-    start = prefix + keys.limit_rank(priority, max(since - _END_OF_LINE_NS, 0), b"")
-    end = prefix + keys.limit_rank(priority, since, b"")
-    return bool(list(checked(reader.scan(start, end, 1))))
 
 
 class LimitState:
@@ -216,14 +199,14 @@ class LimitState:
 
 
 class LimitStates:
-    """The counts that one `Decision` reads and changes. Call `writes` last.
+    """The counts that one `Decision`, or several merged ones, read and change at the time `now`. Call `writes` last.
 
     A count follows the bounds that `app` declares. If its limit is not there, it keeps those that it was last used with.
     """
 
     def __init__(self, reader: Reader, now: int, app: AppContext | None = None) -> None:
         self._reader = reader
-        self._now = now
+        self.now = now
         self._declared: Mapping[str, Bounds] = {}
         self._served: set[str] = set()
         self._dead_workers: frozenset[int] = frozenset()
@@ -233,6 +216,19 @@ class LimitStates:
             self._dead_workers = app.dead_workers
         self._counts: dict[bytes, LimitState] = {}
         self._jobs: dict[bytes, Write] = {}
+        self._released: dict[bytes, LimitState] = {}
+        self._is_merged = False
+
+    @classmethod
+    def of(cls, app: AppContext, reader: Reader, cache: dict[Any, Any]) -> LimitStates:
+        """Return the present counts for a decision. Merged decisions share them, so that one record takes many starts."""
+        merge: Merge | None = cache.get(Merge)
+        if merge is None:
+            return cls(reader, app.ctx.now(), app)
+        counts: LimitStates = merge.state or cls(merge.reader, app.ctx.now(), app)
+        counts._is_merged = True
+        merge.state = counts
+        return counts
 
     def load(self, wanted: Iterable[bytes]) -> list[LimitState]:
         """Return some counts. Those that were not used before are read together."""
@@ -245,7 +241,7 @@ class LimitStates:
         for row_key, row in rows.items():
             key = row_key[1:]
             bounds = self._declared.get(keys.split_count_key(key)[0])
-            self._counts[key] = LimitState(key, row, bounds, self._now)
+            self._counts.setdefault(key, LimitState(key, row, bounds, self.now))
 
     def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> LimitState | None:
         """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""
@@ -287,12 +283,10 @@ class LimitStates:
             other.reservations.pop(job, None)
 
     def release(self, wanted: Iterable[bytes], owner: int, permit: int) -> None:
-        """Free the slots of a call or an execution, and wake the jobs that can use them."""
-        counts = self.load(wanted)
-        for count in counts:
+        """Free the slots of a call or an execution. The jobs that can use them are woken at the end."""
+        for count in self.load(wanted):
             count.release(owner, permit)
-        for count in counts:
-            self.wake_waiters(count)
+            self._released[count.key] = count
 
     def cancel_reservations(self, wanted: Iterable[bytes], job: bytes) -> None:
         """Give up the reservations of a job that did not use them."""
@@ -317,7 +311,7 @@ class LimitStates:
             if row.record.handler in runnable:
                 self._jobs[job] = self._grant(count, row)
             else:
-                self._jobs[job] = change(row, "wake", self._now)
+                self._jobs[job] = change(row, "wake", self.now)
         if not rows or isinstance(rows, LastPage):
             count.has_waiters = False
         else:
@@ -352,13 +346,25 @@ class LimitStates:
                 break
             needed.reserve(job)
         if blocker is None:
-            return change(row, "wake", self._now, awaited_limits=awaited_limits)
+            return change(row, "wake", self.now, awaited_limits=awaited_limits)
         self.add_waiter(blocker, awaited_limits, job)
         topics = [topic for topic in row.record.topics if topic != Topic.LIMIT + count.key]
-        return change(row, "watch", self._now, topics=(*topics, Topic.LIMIT + blocker.key))
+        return change(row, "watch", self.now, topics=(*topics, Topic.LIMIT + blocker.key))
 
     def writes(self) -> list[Write]:
+        """Return the writes that a decision has to include. If it is merged, the store calls `finish` instead."""
+        if self._is_merged:
+            return []
+        return self._final_writes()
+
+    def finish(self) -> Write:
+        """Return the write that follows those of the merged decisions."""
+        return combine(self._final_writes())
+
+    def _final_writes(self) -> list[Write]:
         """Return the writes for the counts that have changed, and for the jobs that were woken or moved."""
+        for released in self._released.values():
+            self.wake_waiters(released)
         changed = [count.write() for count in self._counts.values()]
         return [*filter(None, changed), *self._jobs.values()]
 
@@ -368,13 +374,12 @@ def changing_counts(
 ) -> Decision:
     """Return the decision that stores what `apply` does to the counts. Its `answer` is the time at which they were read."""
 
-    def decide(reader: Reader, _: object) -> Write:
-        now = app.ctx.now()
-        counts = LimitStates(reader, now, app)
+    def decide(reader: Reader, cache: dict[Any, Any]) -> Write:
+        counts = LimitStates.of(app, reader, cache)
         apply(counts)
-        return replace(combine(counts.writes()), space_class=space_class, answer=now)
+        return replace(combine(counts.writes()), space_class=space_class, answer=counts.now)
 
-    return Decision(decide)
+    return Decision(decide, merges=True)
 
 
 def check_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:

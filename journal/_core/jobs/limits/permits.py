@@ -16,7 +16,6 @@ from journal._core.jobs.limits.limits import (
     LimitStates,
     changing_counts,
     counts_for,
-    has_just_joined,
     is_shared,
 )
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
@@ -131,16 +130,8 @@ class Permit:
             return None
         return {keys.pause_key("effect", self.spec.name): 0, LIMITS + self.counts()[0]: 0}
 
-    def check_line(self) -> Steps[None]:
-        """Raise `Delayed` if a job's new call would only find that other jobs are waiting. That needs no commit."""
-        if self.since or not self._job or not self.spec.limits:
-            return
-        self.since, first = self._app.ctx.now(), self.counts()[0]
-        if (yield Read(partial(has_just_joined, count=first, priority=self._priority, since=self.since), basis=set())):
-            raise Delayed(first)
-
-    def taker(self, now: int, *, checks_pause: bool) -> Callable[[Reader], Write]:
-        """Return the part of a `Decision` that takes the counts, or raises `Delayed`. Call `release` afterwards.
+    def taker(self, now: int, *, checks_pause: bool) -> Decision:
+        """Return the decision that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
         `now` is the call's place in line, unless it has one. Call `confirm` after the commit.
         """
@@ -149,14 +140,14 @@ class Permit:
         rank = keys.limit_rank(self._priority, self.since, self._job or b"\xff")
         number = next(app.permits)
 
-        def take(reader: Reader) -> Write:
+        def take(reader: Reader, cache: dict[Any, Any]) -> Write:
             self._check_claim(reader)
             pause_key = keys.pause_key("effect", self.spec.name)
             rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
             if rows.pop(pause_key) and checks_pause:
                 raise Delayed(None)
-            self._counted_at = app.ctx.now()
-            counts = LimitStates(reader, self._counted_at, app)
+            counts = LimitStates.of(app, reader, cache)
+            self._counted_at = counts.now
             counts.add(rows)
             if self.callers():
                 for count in counts.load(wanted):
@@ -175,7 +166,7 @@ class Permit:
                     app.held_permits.add(number)
             return combine(counts.writes())
 
-        return take
+        return Decision(take, merges=True)
 
     def _admits_nested(self, count: LimitState) -> bool:
         """Return whether a nested call may start under a count. If so, it has borrowed any slot that a caller has."""
@@ -249,9 +240,7 @@ class Permit:
         """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
         read_hold = Read(lambda reader: reader.get([LIMITS + self.counts()[0]])[0], basis=set())
         if self.spec.limits or (yield read_hold):
-            yield from self.check_line()
-            take = self.taker(self._app.ctx.now(), checks_pause=False)
-            yield Decision(lambda reader, _: take(reader))
+            yield self.taker(self._app.ctx.now(), checks_pause=False)
             yield from self.confirm()
 
     def confirm(self) -> Steps[None]:
@@ -296,7 +285,7 @@ class Permit:
             if not isinstance(error, JournalError):
                 raise
         else:
-            if len(receipt.write.records) > len(wanted):  # Jobs were woken.
+            if any(isinstance(row.record, JobRecord) for row in appended(receipt)):  # Jobs were woken.
                 app.on_change()
 
     def releasing(self, steps: Steps[T]) -> Steps[T]:

@@ -213,7 +213,10 @@ def appended(result: Receipt | Conflict) -> list[Row[Any]]:
     """Return the records that a commit appended."""
     if isinstance(result, Conflict):
         return []
-    return [Row(b"", position, record) for position, record in enumerate(result.write.records, result.position)]
+    rows = [Row(b"", position, record) for position, record in enumerate(result.write.records, result.position)]
+    if result.shared:
+        rows += appended(result.shared)
+    return rows
 
 
 Changed = list[Row[Any]]

@@ -423,7 +423,9 @@ class Queue:
             else:
                 yield _Part(self._write(choice, now), partial(self._note_choices, [choice]))
         if limited:
-            yield _Part(Decision(partial(self._claim_limited, limited)), partial(self._note_choices, limited))
+            yield _Part(
+                Decision(partial(self._claim_limited, limited), merges=True), partial(self._note_choices, limited)
+            )
 
     def _write(self, choice: _Choice, now: int, **fields: Any) -> Write:
         """Return the write that claims a job, or that `_prepare` has put in its place."""
@@ -449,14 +451,14 @@ class Queue:
             return cancellation
         return self._write(choice, now)
 
-    def _claim_limited(self, choices: list[_Choice], reader: Reader, _: object) -> Write:
+    def _claim_limited(self, choices: list[_Choice], reader: Reader, cache: dict[Any, Any]) -> Write:
         """Claim the jobs for which the limits have room. `answer` has the new `blocked` and the full counts.
 
         A job whose `by` value is busy waits in the line for that value. If a whole limit is full, the job stays where it
         is, so that the usual rules choose the next one.
         """
-        now = self._app.ctx.now()
-        counts = limits.LimitStates(reader, now, self._app)
+        counts = limits.LimitStates.of(self._app, reader, cache)
+        now = counts.now
         counts.load(key for choice in choices for key in choice.counts)
         writes, cancellations, blocked, full = [], [], {}, set()
         for choice in choices:

@@ -15,7 +15,7 @@ from journal._core.jobs.running.path import check_cancelled, check_path, describ
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
 from journal._format.records import CallKind, MessageRecord
-from journal._store import Reader, Write, digest
+from journal._store import Decision, Reader, Write, digest
 from journal._support.marks import mark_misuse
 from journal.errors import JobNotFoundError
 
@@ -76,14 +76,14 @@ class RecordedAction:
     def commit(self, decide: Decide) -> Steps[bool]:
         """Commit an action together with its record, so that a crash cannot separate them."""
 
-        def act(reader: Reader) -> Write:
+        def act(reader: Reader, _: object) -> Write:
             write = decide(reader)
             if not write.answer:
                 raise _Refused
             return write
 
         try:
-            yield from self._execution.recorder.record_all([Update(self._call, {"answer": (1,)})], extra=act)
+            yield from self._execution.recorder.record_all([Update(self._call, {"answer": (1,)})], extra=Decision(act))
         except _Refused:
             return False
         except JobNotFoundError as error:

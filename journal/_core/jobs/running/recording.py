@@ -19,7 +19,7 @@ from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import Context, Log, Pause, Steps
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
-from journal._store import Conflict, Decision, Reader, Receipt, Row, Write, index_keys
+from journal._store import Conflict, Decision, Receipt, Row, Write, index_keys
 from journal._support.redaction import error_text, traceback_text
 
 T = TypeVar("T")
@@ -30,10 +30,6 @@ class Update(msgspec.Struct, frozen=True, eq=False):
 
     call: CallRecord
     fields: dict[str, Any]
-
-
-Extra = Callable[[Reader], Write]
-"""The part of a write that has to be decided from reads. It may raise to reject the whole write."""
 
 
 class Recorder:
@@ -61,9 +57,12 @@ class Recorder:
         return self.record_all([Update(call, fields)], write)
 
     def record_all(
-        self, updates: Sequence[Update], write: Write | None = None, extra: Extra | None = None
+        self, updates: Sequence[Update], write: Write | None = None, extra: Decision | None = None
     ) -> Steps[Receipt | Conflict]:
-        """Commit `write`, the updates and `extra` atomically. A receipt has only `write`, and the updates never conflict."""
+        """Commit `write`, the updates and `extra` atomically. A receipt has only `write`, and the updates never conflict.
+
+        `extra` may raise to reject the whole write.
+        """
         write = write or Write()
         while True:
             own = self.build(updates)
@@ -103,7 +102,6 @@ class Recorder:
             result = yield from self.record_all([update], combine([write, Write(guards)]))
             if isinstance(result, Receipt) or not result.failed(guards):
                 return result
-        yield from permit.check_line()
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at, checks_pause=True)))
 
     def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:
@@ -224,7 +222,7 @@ class JobRecorder(Recorder):
                 self._saving.clear()
 
 
-def _with_extra(write: Write, extra: Extra | None) -> Write | Decision:
+def _with_extra(write: Write, extra: Decision | None) -> Write | Decision:
     if extra is None:
         return write
-    return Decision(lambda reader, _: combine([write, extra(reader)]))
+    return Decision(lambda reader, cache: combine([write, extra.decide(reader, cache)]), extra.merges)

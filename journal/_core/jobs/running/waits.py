@@ -27,7 +27,7 @@ from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
 from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, RestoredRow, WaitReason
-from journal._store import Reader, Receipt, Row, Write, scan_all
+from journal._store import Decision, Reader, Receipt, Row, Write, scan_all
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
 from journal.errors import JobNotFoundError, WaitTimeoutError
@@ -221,7 +221,7 @@ def _expire(execution: Execution, open_call: OpenCall, call: CallRecord, deadlin
     yield from _take_turn(execution, open_call, call.due_at)
     used, now = execution.history.inbox.used(), execution.ctx.now()
 
-    def expiry(reader: Reader) -> Write:
+    def expiry(reader: Reader, _: object) -> Write:
         values = scan_all(reader, keys.events_prefix(execution.key, call.name))
         if any(row.position not in used and deadline.is_met_by(row) for row in values):
             raise _ValueArrived
@@ -231,7 +231,7 @@ def _expire(execution: Execution, open_call: OpenCall, call: CallRecord, deadlin
         return Write() if first.record.error is None else supersede(first, now, value=None, error=None)
 
     try:
-        result = yield from execution.recorder.record_all([Update(call, {"answer": ()})], extra=expiry)
+        result = yield from execution.recorder.record_all([Update(call, {"answer": ()})], extra=Decision(expiry))
     except _ValueArrived:
         execution.replay.give_way(open_call)
         yield Read(partial(execution.history.inbox.read, name=call.name))
