@@ -293,4 +293,63 @@ def deletion(new_url: NewUrl, jobs: int = 400) -> Iterator[Count]:
     yield Count("Round trips per job to delete and forget it", total / jobs, 0.5)
 
 
-MEASURES = (per_job, resume, deletion, handlers, lost_claims, features, wake_up, shared_limit, threads)
+def idle_worker(new_url: NewUrl, seconds: float = 1.5) -> Iterator[Count]:
+    """Watch a worker whose app has a limit and a schedule, but no job. A slow machine can only lower the rate."""
+    client = handle.import_postgres("client").Client
+    with contextlib.closing(App(new_url())) as app:
+        app.effect(name="call", limit=app.limit("provider", concurrency=2))(lambda: None)
+        app.schedule("0 0 29 2 *", name="leap")(lambda _tick: None)
+        work: Any = app.handler(name="work")(lambda _: None)
+        with app.worker():
+            work.submit(0, id="first").result()  # The worker has then done what it does only at its start.
+            started = time.monotonic()
+            with mock.patch.object(client, "execute", autospec=True, side_effect=client.execute) as execute:
+                time.sleep(seconds)
+            rate = execute.call_count / (time.monotonic() - started)
+    yield Count("Round trips per second of an idle worker", rate, 30)
+
+
+def busy_workers(new_url: NewUrl) -> Iterator[Count]:
+    """Look for work beside other workers, each of which holds a job and a slot of a limit."""
+    url, passes = new_url(), {}
+    running, finish = threading.Semaphore(0), threading.Event()
+
+    def hold() -> None:
+        running.release()
+        finish.wait()
+
+    def open_app() -> tuple[App, Any]:
+        app = stack.enter_context(contextlib.closing(App(url, concurrency=1)))
+        call = app.effect(name="call", limit=app.limit("provider", concurrency=100))(hold)
+        return app, app.handler(name="work")(lambda _: call())
+
+    with contextlib.ExitStack() as stack:
+        observer, work = open_app()
+        try:
+            for count in range(1, 11):
+                work.submit(count, id=str(count))
+                stack.enter_context(open_app()[0].worker())
+                if not running.acquire(timeout=60):
+                    raise AssertionError("a worker did not start its job")
+                if count in (2, 10):
+                    observer.recover()
+                    with _polls_held_still():
+                        passes[count] = _statements(observer.recover).total()
+        finally:
+            finish.set()
+    yield Count("Extra round trips of a pass beside 10 busy workers instead of 2", passes[10] - passes[2], 2)
+
+
+MEASURES = (
+    per_job,
+    resume,
+    deletion,
+    handlers,
+    lost_claims,
+    features,
+    wake_up,
+    shared_limit,
+    idle_worker,
+    busy_workers,
+    threads,
+)

@@ -9,7 +9,7 @@ explicitly. A new feature adds tables and record types to `journal._format`, and
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
@@ -335,6 +335,9 @@ class Store(Reader, Protocol):
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         """Return the status of an owner, or `None` if it has certainly ended."""
+
+    def owner_statuses(self, wanted: Collection[int]) -> dict[int, OwnerStatus | None]:
+        """Act like `owner_status` for several owners. A remote store needs one round trip for all of them."""
 
     def is_full(self) -> bool:
         """Return whether this handle's last new work was refused for lack of space, or a local disk is full."""

@@ -48,8 +48,8 @@ from recovery.retry import to_seconds
 
 T = TypeVar("T")
 
-_READ_THREADS_MAX: Final = 4
-"""A remote store has two connections for reads, so further threads would only wait."""
+_READ_THREADS_MAX: Final = 8
+"""The reads of event loops that can share one request to a remote store. Each of them needs a thread."""
 _LONG_READ_THREADS_MAX: Final = 16
 """Threads for scans and maintenance. There are enough that a few backups do not delay the pages of an iterator."""
 CALLBACK_THREADS_MAX: Final = 256

@@ -8,7 +8,7 @@ import os
 import secrets
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 from typing import Any, NoReturn
 
@@ -181,6 +181,9 @@ class MemoryStore:
 
     def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
         return self
+
+    def owner_statuses(self, wanted: Collection[int]) -> dict[int, _store.OwnerStatus | None]:
+        return {owner: self.owner_status(owner) for owner in wanted}
 
     def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         return _store.OwnerStatus(os.getpid()) if owner == self.owner else None

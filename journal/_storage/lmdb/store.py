@@ -8,7 +8,7 @@ import os
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from operator import attrgetter
 from typing import BinaryIO, Final, cast
 
@@ -154,6 +154,10 @@ class LmdbStore:
     def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
         """Return this store, whose readers see only durable commits."""
         return self
+
+    def owner_statuses(self, wanted: Collection[int]) -> dict[int, _store.OwnerStatus | None]:
+        """Return the status of each owner."""
+        return {owner: self.owner_status(owner) for owner in wanted}
 
     def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         """Return the status of an owner, or `None` if it has ended."""

@@ -20,7 +20,6 @@ from journal._storage.postgres.binary import BIGINT
 from journal._storage.postgres.client import HISTORY_LOST, Client, StatementError
 from journal._storage.postgres.format import to_hex
 from journal._storage.postgres.reader import HEAD_QUERY
-from journal._store import Basis
 
 READ: Final = "CALL :schema.read_v3($1, $2, NULL)"
 READ_UNCONFIRMED: Final = "SELECT :schema.read_unconfirmed_v3($1, $2)"
@@ -85,25 +84,20 @@ class ServerSession:
         self.on_restored: Callable[[], None] = lambda: None
         self._lock = threading.RLock()
 
-    def read(self, query: bytes) -> msgspec.Raw:
-        """Run a query with retries, and return its result once the state that it saw is durable."""
-        return split_results(self._read(READ, [query]).result)[0]
+    def read_unconfirmed(self, queries: Sequence[bytes]) -> list[msgspec.Raw]:
+        """Run queries in one snapshot with retries. A crash can still remove the state that they saw."""
+        return split_results(self.run(READ_UNCONFIRMED, queries).result)
 
-    def read_unconfirmed(self, queries: Sequence[bytes], basis: Basis | None = None) -> list[msgspec.Raw]:
-        """Run queries in one snapshot with retries, and add its state, which a crash can still remove, to `basis`."""
-        reply = self._read(READ_UNCONFIRMED, queries)
-        if reply.restored_at > self.witness.restored_at:
-            self.read(HEAD_QUERY)  # Only a durable state can become the witness.
-        if basis is not None and reply.digest is not None:
-            basis.add((reply.head, reply.digest))
-        return split_results(reply.result)
-
-    def _read(self, sql: str, queries: Sequence[bytes]) -> Reply:
+    def run(self, sql: str, queries: Sequence[bytes]) -> Reply:
+        """Send `READ` or `READ_UNCONFIRMED` with retries. `READ` returns once the state that it saw is durable."""
         request = binary.to_array(queries)
         try:
-            return self.client.retry(lambda seconds: self.send(sql, self.witness, request, seconds))
+            reply = self.client.retry(lambda seconds: self.send(sql, self.witness, request, seconds))
         except StatementError as error:
             raise self.client.public_error(error) from None
+        if reply.restored_at > self.witness.restored_at:
+            self.run(READ, [HEAD_QUERY])  # Only a durable state can become the witness.
+        return reply
 
     def send(self, sql: str, witness: Witness, request: bytes, seconds: float) -> Reply:
         """Send a request. Connection failures are not retried."""

@@ -12,7 +12,7 @@ from journal._storage.postgres.binary import pack_bigint, to_array
 from journal._storage.postgres.client import LOCAL_SETTINGS, Connection
 from journal._storage.postgres.format import from_hex, log_columns, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader, encode_query
-from journal._storage.postgres.session import READ_UNCONFIRMED, ServerSession, decode_reply
+from journal._storage.postgres.session import READ, READ_UNCONFIRMED, ServerSession, decode_reply
 from journal._storage.verify import PAGE_ROWS, LogItem, Verifier
 from journal._store import INDEX_TABLES, KeyRange, Row, pack_u64, scan_all
 from journal.values import Finding
@@ -49,10 +49,10 @@ class Snapshot(QueryReader):
 @contextlib.contextmanager
 def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
     """Provide a reader of one durable state, on its own connection."""
-    session.read(HEAD_QUERY)  # Lost history cannot be marked from inside the snapshot.
+    session.run(READ, [HEAD_QUERY])  # Lost history cannot be marked from inside the snapshot.
     with session.client.public_errors(), contextlib.closing(session.client.connect()) as connection:
         snapshot = Snapshot(connection, session)
-        session.read(HEAD_QUERY)  # This makes everything in the snapshot durable.
+        session.run(READ, [HEAD_QUERY])  # This makes everything in the snapshot durable.
         yield snapshot
 
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -21,18 +20,17 @@ from journal._storage.postgres.decisions import Results, first_queries
 from journal._storage.postgres.format import to_literal, unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.schema import open_schema, read_identity, read_move
-from journal._storage.postgres.session import MANAGE, READ, ServerSession
+from journal._storage.postgres.session import MANAGE, READ, READ_UNCONFIRMED, ServerSession
+from journal._storage.postgres.shared_reads import SharedReads
 from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
 from journal._store import CLOSED, Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
 from journal._support import processes
-from journal.errors import JournalError, JournalUnavailableError
+from journal.errors import JournalError
 from journal.values import Finding
 
-_READ_CONNECTIONS: Final = 2
-"""With one connection for commits and one for heartbeats, a handle uses at most four."""
 _TABLES: Final = "FROM pg_class WHERE relnamespace = ':schema'::regnamespace AND relkind = 'r'"
 
 
@@ -63,13 +61,15 @@ class PostgresStore(QueryReader):
         self.on_heartbeat: Callable[[], None] = lambda: None
         self._heartbeat = owners.Heartbeat(client, readonly=readonly)
         self.owner, self.now = self._heartbeat.owner, self._heartbeat.now
-        self._read_locks = itertools.cycle([threading.RLock() for _ in range(_READ_CONNECTIONS)])
         self._stopped = threading.Event()
         try:
             self.journal_id = open_schema(client, readonly=readonly, create=create)
             check_usable(self.location, read_move(client))
             client.retry_seconds = wait_timeout  # Until here, a wrong address fails at once.
             self.session = ServerSession(client, self.journal_id, readonly=readonly)
+            # With one connection for commits and one for heartbeats, a handle uses at most four.
+            self._reads = SharedReads(self.session, READ)
+            self._unconfirmed_reads = SharedReads(self.session, READ_UNCONFIRMED)
             self.session.is_restored = read_restored(self) is not None
             with client.public_errors():
                 client.retry(self._heartbeat.send)
@@ -92,20 +92,7 @@ class PostgresStore(QueryReader):
         return self.session.witness.restored_at
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
-        with self._read_slot():
-            return unpack(self.session.read(query))
-
-    def _send_unconfirmed(self, basis: Basis, queries: list[bytes]) -> list[msgspec.Raw]:
-        with self._read_slot():
-            return self.session.read_unconfirmed(queries, basis)
-
-    @contextlib.contextmanager
-    def _read_slot(self) -> Iterator[None]:
-        deadline = time.monotonic() + max(self.client.retry_seconds, REPLY_SECONDS)
-        with next(self._read_locks):
-            if time.monotonic() > deadline:
-                raise JournalUnavailableError(self.location, "timed out waiting for earlier reads")
-            yield
+        return unpack(self._reads.read([query])[0])
 
     def peek(self, key: bytes) -> None:
         return None
@@ -114,18 +101,27 @@ class PostgresStore(QueryReader):
         self._writer.commit(self, take(), deadline)
 
     def unconfirmed(self, basis: Basis) -> Reader:
-        return _UnconfirmedReader(partial(self._send_unconfirmed, basis), {})
+        return _UnconfirmedReader(partial(self._unconfirmed_reads.read, basis=basis), {})
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
+        return self.owner_statuses([owner])[owner]
+
+    def owner_statuses(self, wanted: Collection[int]) -> dict[int, OwnerStatus | None]:
+        if not wanted:
+            return {}
         asked_at = processes.uptime_ns()
-        with self._read_slot():
-            found = owners.read_owners(self.client, f"owner = {owner:d}")
-            status, pid, host = "silent", 0, None
-            if found:
-                status, pid, host = found[0].status, found[0].pid, found[0].host
-            if owner == self.owner or (status == "silent" and self._heartbeat.may_be_excused(asked_at)):
-                status = "alive"
-        return None if status == "ended" else OwnerStatus(pid, status == "silent", host)
+        with self._unconfirmed_reads.turn(time.monotonic()):
+            rows = owners.read_owners(self.client, f"owner IN ({', '.join(f'{owner:d}' for owner in wanted)})")
+            found = dict.fromkeys(wanted, ("silent", 0, None)) | {
+                row.owner: (row.status, row.pid, row.host) for row in rows
+            }
+            silent = {owner for owner, (status, _, _) in found.items() if status == "silent"} - {self.owner}
+            if silent and self._heartbeat.may_be_excused(asked_at):
+                silent.clear()
+        return {
+            owner: None if status == "ended" and owner != self.owner else OwnerStatus(pid, owner in silent, host)
+            for owner, (status, pid, host) in found.items()
+        }
 
     def list_owners(self) -> list[owners.Owner]:
         """Return all owners, oldest first."""

@@ -267,7 +267,7 @@ class Dispatcher:
         has_progressed = False
         for service in state.services:
             now = time.monotonic()
-            if now >= service.due_at and not self._is_stopping:
+            if now >= service.due_at and not self._is_stopping and state.duties.may_have_work(service):
                 service.due_at = now + SWEEP_SECONDS  # after an error
                 had_more, service.has_more = service.has_more, False
                 try:

@@ -28,6 +28,7 @@ from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
 from journal.app.decorators import EffectDefinition
 from journal.app.session import Session
 from journal.app.worker.slots import Slots, Task
+from journal.errors import CorruptRecordError
 
 SWEEP_SECONDS: Final = 0.5
 """How often a worker looks for changes that no commit announces, such as the death of a process."""
@@ -36,6 +37,13 @@ _LIVENESS_SECONDS: Final = 5
 """How often a worker checks whether the other listed workers are alive. That only affects how they share jobs."""
 _RETENTION_SECONDS: Final = 60
 """The longest pause between searches for expired jobs."""
+_POLLED: Final = {store.OUTBOX: store.prefix_end(store.OUTBOX)}
+"""The start and the end of each range of keys that is probed at every poll."""
+_SWEPT: Final = {
+    **{table: store.prefix_end(table) for table in (store.PENDING_OUTCOMES, keys.HOLDERS, keys.LOOKUPS)},
+    topics.POLLED_TOPICS: store.prefix_end(keys.WAITERS),
+}
+"""Those that are probed only once per sweep. On PostgreSQL, a probe has to step over their many deleted rows."""
 
 
 @dataclass(eq=False)
@@ -43,12 +51,13 @@ class Service:
     """A duty that the dispatcher calls in its own thread, every `interval` seconds.
 
     `function` does a bounded amount of work. If it returns true, it has achieved something, and is called again soon.
-    `has_more` is its last result.
+    `has_more` is its last result. A service with a `table` stays due, but is not called, while probes find that empty.
     """
 
     name: str
     interval: float
     function: Callable[[], bool]
+    table: bytes | None = None
     due_at: float = -math.inf
     has_more: bool = False
 
@@ -86,31 +95,35 @@ class Services:
         self._effects = frozenset(session.registry.effects())
         self._row_key = store.WORKERS + store.pack_u64(queue.worker)
         self._listed: dict[int, WorkerRow] = {}
-        self._surveyed_at = self._liveness_at = -math.inf
+        self._liveness_at = -math.inf
         self._last_time = math.inf
         self._has_lookups = False
         self._live: set[int] = set()
         self._may_have_stranded = True
         self._reviewed_through = b""
+        self._empty: set[bytes] = set()
 
     def listing(self) -> list[Service]:
         """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
         services = [
             Service("overdue tasks", _OVERDUE_SECONDS, self.find_overdue),
             Service("workers", SWEEP_SECONDS, self.list_workers),
-            Service("outbox", POLL_SECONDS, self.drain_outbox),
+            Service("poll", POLL_SECONDS, partial(self.probe, _POLLED)),
+            Service("sweep", SWEEP_SECONDS, partial(self.probe, _SWEPT)),
+            Service("outbox", POLL_SECONDS, self.drain_outbox, store.OUTBOX),
             Service("review of schedules", SWEEP_SECONDS, self.review_schedules),
             Service("schedules", 0, self.add_ticks),
             Service("rescue", SWEEP_SECONDS, self.rescue),
-            Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes),
-            Service("polled topics", SWEEP_SECONDS, self.poll_topics),
+            Service("slots of dead owners", SWEEP_SECONDS, self.free_slots, keys.HOLDERS),
+            Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes, store.PENDING_OUTCOMES),
+            Service("polled topics", SWEEP_SECONDS, self.poll_topics, topics.POLLED_TOPICS),
             Service("changed limits", SWEEP_SECONDS, self.review_limits),
             Service("removed limits and effects", 0, self.wake_stranded),
             Service("survey", 0, self.survey),
             Service("assignments", SWEEP_SECONDS, self.unassign),
             Service("intake", 0, self.admit),
             Service("timers", 0, self.fire_timers),
-            Service("lookups", SWEEP_SECONDS, self.request_lookups),
+            Service("lookups", SWEEP_SECONDS, self.request_lookups, keys.LOOKUPS),
             Service("start of lookups", 0, self.start_lookups),
         ]
         registry = self._session.registry
@@ -137,13 +150,26 @@ class Services:
         self._note(changed)
         return bool(changed)
 
+    def probe(self, ranges: dict[bytes, bytes]) -> bool:
+        """Find out in one round trip whether the log has grown, and which ranges of keys are empty."""
+        self._empty -= ranges.keys()  # If the probe fails, each service looks for itself.
+        try:
+            head, found = self._session.handle.read(partial(_read_probe, list(ranges.items())), set())
+        except CorruptRecordError:
+            self._queue.invalidate()  # So does the survey.
+            raise
+        self._queue.note_head(head)
+        self._empty.update(start for start, rows in zip(ranges, found, strict=True) if not rows)
+        return False
+
+    def may_have_work(self, service: Service) -> bool:
+        """Return false if the last probe found nothing for a service to do."""
+        return service.has_more or service.table not in self._empty
+
     def survey(self) -> bool:
         """Look for work that other processes have added."""
-        now = self._ctx.monotonic()
-        if self._queue.is_stale or now >= self._surveyed_at + POLL_SECONDS:
-            self._surveyed_at = now
-            if self._session.run(self._queue.survey()):
-                self.list_workers()  # A new worker would otherwise compete for the jobs that this one has cached.
+        if self._queue.is_stale and self._session.run(self._queue.survey()):
+            self.list_workers()  # A new worker would otherwise compete for the jobs that this one has cached.
         return False
 
     def admit(self) -> bool:
@@ -187,15 +213,17 @@ class Services:
         return True
 
     def rescue(self) -> bool:
-        """Release the claims and the slots of dead owners, and those that a storage error has left behind."""
+        """Release the claims of dead owners, and the claims and slots that a storage error has left behind."""
         session = self._session
         if self._ctx.postponed:
             session.handle.commit_unsent()
         with session.claim_lock:
-            has_rescued = self._sweep(rescue.rescue(session.app, self._queue.handlers, session.executing_by_owner))
-        if session.app.limits:
-            has_rescued |= self._sweep(permits.free_slots_of_dead_owners(session.app))
-        return has_rescued
+            return self._sweep(rescue.rescue(session.app, self._queue.handlers, session.executing_by_owner))
+
+    def free_slots(self) -> bool:
+        """Free the slots that dead owners hold in limits."""
+        app = self._session.app
+        return bool(app.limits) and self._sweep(permits.free_slots_of_dead_owners(app))
 
     def apply_late_outcomes(self) -> bool:
         """Settle the effects whose owners reported an outcome after they had been given up."""
@@ -285,7 +313,8 @@ class Services:
         now = self._ctx.monotonic()
         if listed != self._listed or now >= self._liveness_at + _LIVENESS_SECONDS:
             self._listed, self._liveness_at = listed, now
-            statuses = {number: self._ctx.store.owner_status(row.owner) for number, row in listed.items()}
+            by_owner = self._ctx.store.owner_statuses({row.owner for row in listed.values()})
+            statuses = {number: by_owner[row.owner] for number, row in listed.items()}
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
             self._may_have_stranded |= bool(self._live - live.keys())
             self._live = set(live)
@@ -338,3 +367,7 @@ class Services:
             return self._session.run(retention.advance())
         self._session.run(retention.run_pass())
         return False
+
+
+def _read_probe(ranges: list[store.KeyRange], reader: store.Reader) -> list[Any]:
+    return store.read_together(reader, lambda each: each.head(), lambda each: each.locate(ranges, 1))

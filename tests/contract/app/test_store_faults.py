@@ -26,6 +26,11 @@ def fail_commits(patch: pytest.MonkeyPatch, service: Service, count: int) -> Non
     patch.setattr(store, "commit", Stub(*[JournalBusyError("journal", 1)] * count, store.commit))
 
 
+def report_owners(monkeypatch: pytest.MonkeyPatch, store: Any, owner_status: Any) -> None:
+    monkeypatch.setattr(store, "owner_status", owner_status)
+    monkeypatch.setattr(store, "owner_statuses", lambda wanted: {owner: owner_status(owner) for owner in wanted})
+
+
 def leave_running(deploy: Deploy, monkeypatch: pytest.MonkeyPatch) -> Service:
     """Leave a claim and an intent as a killed process would, and return a new service."""
     service = deploy()
@@ -91,7 +96,7 @@ def test_job_of_a_silent_owner_is_taken_over_without_repeating_its_effect(
     service = leave_running(deploy, monkeypatch)
     job = service.job(service.effect(send := unused(), lookup := Stub(NotPerformed())))
     for is_silent, end in [(False, ("running", None)), (True, ("parked", "retries-exhausted"))]:
-        monkeypatch.setattr(service.app.journal._store, "owner_status", Stub(OwnerStatus(1, is_silent)))
+        report_owners(monkeypatch, service.app.journal._store, Stub(OwnerStatus(1, is_silent)))
         service.recover(*[DAY] * 4)
         assert status(job) == end
     assert (send.count, lookup.count) == (0, 3)
@@ -101,7 +106,7 @@ def test_silent_owner_that_returns_keeps_its_effect(deploy: Deploy, monkeypatch:
     service = leave_running(deploy, monkeypatch)
     job = service.job(service.effect(unused()))
     silent = OwnerStatus(1, is_silent=True)
-    monkeypatch.setattr(service.app.journal._store, "owner_status", Stub(silent, silent, OwnerStatus(1)))
+    report_owners(monkeypatch, service.app.journal._store, Stub(silent, silent, OwnerStatus(1)))
     service.recover()
     assert status(job) == ("waiting", "in-flight")
 

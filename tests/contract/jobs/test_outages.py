@@ -242,12 +242,14 @@ def cut_off(cluster: Site, lookup: Any = None, result: Any = "first", **options:
     owner = cluster.app.journal._store.owner
     job = release().job("a")
     store = cluster.app.journal._store
-    real_status = store.owner_status
-    store.owner_status = lambda other: OwnerStatus(1, True, "far") if other == owner else real_status(other)
+    real_statuses = store.owner_statuses
+    store.owner_statuses = lambda wanted: (
+        real_statuses(wanted) | dict.fromkeys({owner} & {*wanted}, OwnerStatus(1, True, "far"))
+    )
     try:
         yield job
     finally:
-        del store.owner_status
+        del store.owner_statuses
         provider.open()
         cluster.app, new = cluster.apps[-2], cluster.app
         cluster.admin.pause("handler", "fulfil", **BY)  # Leave the job to the other worker.
@@ -322,7 +324,7 @@ def test_late_success_prevents_a_retry_that_has_not_started(cluster: Site) -> No
 
 def test_late_success_settles_an_effect_whose_worker_was_taken_for_dead(cluster: Site) -> None:
     with cut_off(cluster, Stub(None), grace=60) as job:
-        cluster.app.journal._store.owner_status = lambda _: None
+        cluster.app.journal._store.owner_statuses = dict.fromkeys
         cluster.recover()
         assert status(job) == ("waiting", "grace")
     cluster.run()

@@ -19,7 +19,6 @@ from journal._core.jobs.running import history
 from journal._core.jobs.running.branches import Replay
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import JobRecorder, Recorder
-from journal._core.jobs.services import rescue
 from journal._core.requests import Acquire, Run
 from journal._format import job_index as keys
 from journal._format.records import VIA_RECONCILE, VIA_RUN, Via
@@ -66,18 +65,9 @@ def _find_nothing(*_: Any) -> Any:
     yield from ()
 
 
-def _rescue_by_first_owner(real: Any, *arguments: Any) -> Any:
-    """Let the first owner that `rescue` checks decide whether all owners are alive."""
-    steps, answer, verdicts = real(*arguments), None, []
-    while True:
-        try:
-            request = steps.send(answer)
-        except StopIteration as end:
-            return end.value
-        answer = yield request
-        if isinstance(answer, bool):
-            verdicts.append(answer)
-            answer = verdicts[0]
+def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
+    """Let the first owner decide whether all owners are alive."""
+    return set(owners) if real(source, sorted(owners)[:1]) else set()
 
 
 def _without_limits(real: Any, permit: Permit) -> Any:
@@ -142,8 +132,8 @@ JOB_BUGS: Final = {
         "duplicate|replay|stranded",
         {"application-raises": 0.6, "deploys": True, "calls": 7},
     ),
-    "live claim is taken": Bug(reading, "is_alive", lambda *_, **__: False, "live worker"),
-    "one owner stands for all": Bug(rescue, "rescue", _rescue_by_first_owner, "live worker", _CROWD),
+    "live claim is taken": Bug(reading, "dead_among", lambda _real, _source, owners: set(owners), "live worker"),
+    "one owner stands for all": Bug(reading, "dead_among", _judge_by_first_owner, "live worker", _CROWD),
     "path is not checked": Bug(
         Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),

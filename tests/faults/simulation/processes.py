@@ -6,7 +6,7 @@ import contextlib
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextvars import ContextVar
 from functools import partial
 from types import SimpleNamespace
@@ -127,6 +127,9 @@ class Process:
     def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
         page: OperationPage = self._store().read_operations(stream, after, min(limit, PAGE_RECORDS))
         return page
+
+    def owner_statuses(self, wanted: Collection[int]) -> dict[int, OwnerStatus | None]:
+        return {owner: self.owner_status(owner) for owner in wanted}
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         self._store()

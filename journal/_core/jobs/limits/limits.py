@@ -22,7 +22,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal._core.jobs.model.declarations import CLOCK_STEP_NS, AppContext, Bounds, LimitUse
-from journal._core.jobs.model.reading import first_rows, get_all, is_alive, read_listed_workers
+from journal._core.jobs.model.reading import dead_among, first_rows, get_all, read_listed_workers
 from journal._core.jobs.model.states import Changed, appended, change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
@@ -396,7 +396,8 @@ def check_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
 
 def _find_dead_workers(source: Store) -> frozenset[int]:
     listed = read_listed_workers(source)
-    return frozenset(number for number, worker in listed.items() if not is_alive(source, worker.owner))
+    dead = dead_among(source, {worker.owner for worker in listed.values()})
+    return frozenset(number for number, worker in listed.items() if worker.owner in dead)
 
 
 def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:

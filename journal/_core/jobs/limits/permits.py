@@ -19,7 +19,7 @@ from journal._core.jobs.limits.limits import (
     is_shared,
 )
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
-from journal._core.jobs.model.reading import ask_if_alive, first_rows, get_all
+from journal._core.jobs.model.reading import dead_among, first_rows, get_all
 from journal._core.jobs.model.states import Changed, appended, combine
 from journal._core.requests import Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
@@ -369,14 +369,22 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
 def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:
     """Free the slots that dead or silent owners hold in limits."""
     changed: Changed = []
-    start = b""
-    while rows := (yield Read(partial(first_rows, prefix=keys.HOLDERS, limit=1, start=start))):
-        prefix = rows[0].key[:9]
-        owner = int.from_bytes(prefix[1:])
-        if owner != app.ctx.store.owner and not (yield ask_if_alive(app.ctx, owner)):
-            changed += appended((yield Decision(partial(_free_slots, app, owner, app.ctx.now()))))
-        start = prefix_end(prefix)
+    holders = yield Read(_read_holders)
+    for owner in sorted((yield Read(lambda _: dead_among(app.ctx.store, holders - {app.ctx.store.owner})))):
+        changed += appended((yield Decision(partial(_free_slots, app, owner, app.ctx.now()))))
     return changed
+
+
+def _read_holders(reader: Reader) -> set[int]:
+    """Read the owners that hold slots. Each page of keys skips the remaining slots of its last owner."""
+    owners: set[int] = set()
+    start = keys.HOLDERS
+    while True:
+        (page,) = reader.locate([(start, prefix_end(keys.HOLDERS))], PAGE_RECORDS)
+        owners.update(int.from_bytes(key[1:9]) for key in page)
+        if len(page) < PAGE_RECORDS:
+            return owners
+        start = prefix_end(max(page)[:9])
 
 
 def _free_slots(app: AppContext, owner: int, now: int, reader: Reader, _: object) -> Write:

@@ -21,7 +21,6 @@ from journal._core import tombstones
 from journal._core.effects.ledger import row_keys
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of
-from journal._core.requests import Context, Read
 from journal._format import job_index as keys, records
 from journal._format.job_index import JOBS, job_key, key_of
 from journal._format.records import CallRecord, HandlerRow, JobRecord, JobStatus
@@ -109,7 +108,9 @@ def read_listed_workers(reader: Reader) -> dict[int, records.WorkerRow]:
 
 def read_workers(source: Store) -> dict[int, records.WorkerRow]:
     """Read the background workers whose processes are alive, by ID."""
-    return {number: row for number, row in read_listed_workers(source).items() if is_alive(source, row.owner)}
+    listed = read_listed_workers(source)
+    dead = dead_among(source, {row.owner for row in listed.values()})
+    return {number: row for number, row in listed.items() if row.owner not in dead}
 
 
 def observed_info(source: Store, row: Row[JobRecord]) -> JobInfo:
@@ -122,13 +123,12 @@ def observed_info(source: Store, row: Row[JobRecord]) -> JobInfo:
 
 def is_alive(source: Store, owner: int) -> bool:
     """Return whether an owner has neither ended nor become silent."""
-    status = source.owner_status(owner)
-    return status is not None and not status.is_silent
+    return not dead_among(source, [owner])
 
 
-def ask_if_alive(ctx: Context, owner: int) -> Read:
-    """Return the request whose answer is that of `is_alive`."""
-    return Read(lambda _: is_alive(ctx.store, owner))
+def dead_among(source: Store, owners: Collection[int]) -> set[int]:
+    """Return the owners that have ended or become silent."""
+    return {owner for owner, status in source.owner_statuses(owners).items() if status is None or status.is_silent}
 
 
 def find_jobs(reader: Reader, names: Sequence[JobName]) -> list[Row[JobRecord] | None]:

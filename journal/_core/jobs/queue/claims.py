@@ -117,7 +117,6 @@ class Queue:
         self._full_counts: set[bytes] = set()  # those for which the last round has put a job in line
         self._is_isolating = False
         self._head = 0
-        self._is_growing = False
         self._listed: list[bytes] = []
         self._submitted: deque[str] = deque()
         self._turns: dict[tuple[str, int], int] = {}
@@ -126,20 +125,20 @@ class Queue:
     # Finding work
 
     def invalidate(self) -> None:
-        """Make the next `survey` read everything, even if the log has not grown."""
+        """Ask for a survey, even if the log has not grown."""
         self.is_stale = True
 
     def submitted(self, stream: str) -> None:
         """Note that this process has appended to a stream."""
         self._submitted.append(stream)
 
-    def survey(self) -> Steps[bool]:
-        """Find the handlers that have work, and the next timer. Return whether a worker was listed or unlisted.
+    def note_head(self, head: int) -> None:
+        """Ask for a survey if the log has changed since the last one."""
+        if head != self._head:
+            self.invalidate()
 
-        While the log does not grow, only its head is read.
-        """
-        if not self._is_growing and not self.is_stale and (yield Read(_read_head, basis=set())) == self._head:
-            return False
+    def survey(self) -> Steps[bool]:
+        """Find the handlers that have work, and the next timer. Return whether a worker was listed or unlisted."""
         listed = self._listed
         try:
             basis: Basis = set()
@@ -155,7 +154,6 @@ class Queue:
         head, handlers, timers, ready, workers = store.read_together(
             reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
         )
-        self._is_growing = head != self._head
         self._head = head
         self._listed = workers
         self._note_handlers(handlers)

@@ -24,18 +24,17 @@ def rescue(
     Their owner is dead or silent, or `executing` has that owner but not the position of the claim.
     """
     changed: Changed = []
-    alive: dict[int, bool] = {}
-    for row in (yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))):
+    rows = yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))
+    dead = yield Read(
+        lambda _: reading.dead_among(app.ctx.store, {row.record.owner for row in rows} - executing.keys())
+    )
+    for row in rows:
         job: JobRecord = row.record
         if job.owner in executing:
             if claim_position(row) in executing[job.owner]:
                 continue
             ending = endings.release(job)
-        elif job.handler in handlers or job.status == "cancelled":
-            if job.owner not in alive:
-                alive[job.owner] = yield reading.ask_if_alive(app.ctx, job.owner)
-            if alive[job.owner]:
-                continue
+        elif job.owner in dead and (job.handler in handlers or job.status == "cancelled"):
             retry = handlers[job.handler].retry if job.handler in handlers else Retry()
             ending = endings.death(job, retry, "the process died during the job")
         else:

@@ -24,7 +24,7 @@ from journal._store import PAGE_RECORDS, Row, pack_u64, prefix_end
 
 _DECODED_JOBS_MAX: Final = 64
 """Jobs whose operations a worker decodes before it looks for other work."""
-_POLLED_TOPICS: Final = WAITERS + b"a"
+POLLED_TOPICS: Final = WAITERS + b"a"
 
 
 class TopicPoller:
@@ -46,7 +46,7 @@ class TopicPoller:
     def poll(self) -> Steps[Changed]:
         """Wake the first jobs of each topic that has changed."""
         changed: Changed = []
-        start = _POLLED_TOPICS
+        start = POLLED_TOPICS
         walks, self.walks = self.walks, {}
         while rows := (yield Read(partial(first_rows, prefix=WAITERS, limit=1, start=start))):
             prefix = rows[0].key[: keys.TOPIC_PREFIX_BYTES]

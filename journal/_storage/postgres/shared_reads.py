@@ -1,0 +1,83 @@
+"""Lets threads share reads, as `GroupCommit` lets them share commits.
+
+While one request is on its way, the queries of other threads collect in the next. The first of those threads sends it. A
+request is closed before it is sent, so every result comes from a snapshot that was taken after its caller began to read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from journal._storage.postgres.client import REPLY_SECONDS
+from journal._storage.postgres.session import Reply, ServerSession, split_results
+from journal._store import Basis
+from journal.errors import JournalUnavailableError
+
+_QUERIES_MAX: Final = 32
+"""A request takes no more callers once it has this many queries, each of which can add a page to the reply."""
+
+
+class SharedReads:
+    """Sends `READ` or `READ_UNCONFIRMED` for any number of threads, on one connection at a time."""
+
+    def __init__(self, session: ServerSession, sql: str) -> None:
+        self._session = session
+        self._sql = sql
+        self._connection_lock = threading.RLock()
+        self._next = _Request()
+
+    def read(self, queries: Sequence[bytes], basis: Basis | None = None) -> list[msgspec.Raw]:
+        """Run queries in one snapshot with retries, and add its state to `basis`.
+
+        If the sender fails or is interrupted, each of the other threads tries for itself.
+        """
+        since, request = time.monotonic(), self._next
+        # A signal handler must not wait for a sender that waits for the read which the signal has interrupted.
+        if self._connection_lock._is_owned():  # type: ignore[attr-defined]  # noqa: SLF001 - as in `Condition`
+            request = _Request()
+        elif len(request.unsent) >= _QUERIES_MAX:
+            request = self._next = _Request()
+        request.unsent.extend(queries)
+        with request.lock:
+            answer = request.answer
+            if answer is None or not answer[1].keys() >= set(queries):
+                with self.turn(since):
+                    answer = request.answer = self._send(request, queries)
+        reply, results = answer
+        if basis is not None and reply.digest is not None:
+            basis.add((reply.head, reply.digest))
+        return [results[query] for query in queries]
+
+    def _send(self, request: _Request, own: Sequence[bytes]) -> _Answer:
+        self._next = _Request()
+        queries = list(dict.fromkeys([*request.unsent, *own]))
+        request.unsent.clear()
+        reply = self._session.run(self._sql, queries)
+        return reply, dict(zip(queries, split_results(reply.result), strict=True))
+
+    @contextlib.contextmanager
+    def turn(self, since: float) -> Iterator[None]:
+        """Wait for the connection. Raise `JournalUnavailableError` if the time, counted from `since`, is then up."""
+        client = self._session.client
+        with self._connection_lock:
+            if time.monotonic() > since + max(client.retry_seconds, REPLY_SECONDS):
+                raise JournalUnavailableError(client.address.location, "timed out waiting for earlier reads")
+            yield
+
+
+_Answer = tuple[Reply, dict[bytes, msgspec.Raw]]
+"""A reply, and its result for each query."""
+
+
+class _Request(msgspec.Struct):
+    """The queries of several threads. Their sender holds `lock`, so the others wait for it there."""
+
+    unsent: list[bytes] = []
+    lock: threading.RLock = msgspec.field(default_factory=threading.RLock)
+    answer: _Answer | None = None
