@@ -55,9 +55,9 @@ class DecisionReader(QueryReader):
         return reader
 
     def send(self, queries: Iterable[bytes]) -> None:
-        """Run some queries in one round trip, and keep their results."""
-        distinct = list(dict.fromkeys(queries))
-        self._results.update(zip(distinct, self._session.read_unconfirmed(distinct), strict=True))
+        """Run those of some queries that have no result yet, in one round trip."""
+        if new := [query for query in dict.fromkeys(queries) if query not in self._results]:
+            self._results.update(zip(new, self._session.read_unconfirmed(new), strict=True))
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query, unless its result is known. Raise `DependencyError` if `ranges` contain a changed key."""

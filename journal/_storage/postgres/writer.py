@@ -14,7 +14,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -47,11 +47,12 @@ _ATTEMPTS_MIN: Final = 32
 
 
 class _Entry(msgspec.Struct):
-    """A pending write. `outcome` is the write or exception that its last attempt produced."""
+    """A pending write. `outcome` is the write or exception that its last attempt produced from `queries`."""
 
     pending: Pending
     losses: int = 0
     outcome: Any = None
+    queries: Collection[bytes] = ()
 
 
 class Writer:
@@ -125,6 +126,8 @@ class Writer:
             recorder = None
             if isinstance(entry.outcome, Decision):
                 recorder = DecisionReader(self._session, results, batch.changed_keys())
+                recorder.send(entry.queries)  # Other writers wait while a retry reads, and it mostly reads the same.
+                entry.queries = recorder.reads
                 try:
                     entry.outcome = entry.outcome.decide(recorder, cache)
                 except DependencyError:
