@@ -126,7 +126,8 @@ class Writer:
             recorder = None
             if isinstance(entry.outcome, Decision):
                 recorder = DecisionReader(self._session, results, batch.changed_keys())
-                recorder.send(entry.queries)  # Other writers wait while a retry reads, and it mostly reads the same.
+                # Other writers wait while a retry reads, and it mostly reads the same rows again.
+                recorder.send(list(entry.queries)[:DECISIONS_MAX])
                 entry.queries = recorder.reads
                 try:
                     entry.outcome = entry.outcome.decide(recorder, cache)

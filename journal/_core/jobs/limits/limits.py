@@ -384,14 +384,17 @@ def changing_counts(
 
 def check_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
     """Wake the waiters of some counts, as far as the app's bounds allow."""
+    return appended((yield _waking(app, wanted)))
 
+
+def _waking(app: AppContext, wanted: list[bytes]) -> Decision:
     def wake(counts: LimitStates) -> None:
         for count in counts.load(wanted):
             if count.reservations and count.room() <= 0:
                 counts.drop_useless_reservations(count)
             counts.wake_waiters(count)
 
-    return appended((yield changing_counts(app, wake)))
+    return changing_counts(app, wake)
 
 
 def _find_dead_workers(source: Store) -> frozenset[int]:
@@ -401,6 +404,12 @@ def _find_dead_workers(source: Store) -> frozenset[int]:
 
 
 def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
-    """Find the listed workers that have died, and then apply `check_counts`."""
+    """Find the listed workers that have died, and then apply `check_counts`.
+
+    Most reviews change nothing. Those are not committed, because they would compete with the calls of a busy count.
+    """
     app.dead_workers = yield Read(lambda _: _find_dead_workers(app.ctx.store))
+    write = yield Read(lambda reader: _waking(app, wanted).decide(reader, {}), basis=set())
+    if not write.records:
+        return []
     return (yield from check_counts(app, wanted))
