@@ -38,6 +38,7 @@ from journal._format.records import (
 )
 from journal._store import (
     OPEN,
+    PAGE_RECORDS,
     STREAMS,
     UNRESOLVED,
     Reader,
@@ -45,6 +46,7 @@ from journal._store import (
     Store,
     checked,
     identity_key,
+    prefix_end,
     scan_all,
     superseded,
 )
@@ -74,6 +76,7 @@ def needing_attention(store: Store) -> Iterator[Row]:
     # An outage leaves many of these. No other job calls them, so their callers need not be read.
     exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted" and _has_own_effect(job)}
     is_alive = cache(partial(job_reading.is_alive, store))
+    undecided = []
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
         if entry.phase is UNCERTAIN:
@@ -83,7 +86,22 @@ def needing_attention(store: Store) -> Iterator[Row]:
         elif entry.key in exhausted:
             if is_open(state):
                 yield state
-        elif needed.is_stalled(state, *_callers(store, entry.key)):
+        else:
+            undecided.append(state)
+    for start in range(0, len(undecided), PAGE_RECORDS):
+        yield from _stalled(store, undecided[start : start + PAGE_RECORDS])
+
+
+def _stalled(reader: Reader, states: list[Row[EffectEntry]]) -> Iterator[Row]:
+    """Yield the states of those effects that are stalled. They share the reads of their calls and jobs."""
+    prefixes = [keys.CALLERS + keys.callee_key("effect", state.record.key) for state in states]
+    groups = reader.locate([(prefix, prefix_end(prefix)) for prefix in prefixes], _CALLERS_MAX)
+    calls = {key: row for key, row in job_reading.get_all(reader, chain(*groups)).items() if row}
+    jobs = job_reading.get_all(reader, [JOBS + row.record.job for row in calls.values() if row.record.job])
+    for state, group in zip(states, groups, strict=True):
+        rows = [calls[key] for key in group if key in calls]
+        callers = [job for row in rows if (job := jobs.get(JOBS + row.record.job))]
+        if needed.is_stalled(state, [row.record for row in newest_first(rows)], callers):
             yield state
 
 
