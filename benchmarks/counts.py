@@ -10,9 +10,10 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 from unittest import mock
 
-from journal import App
+from journal import App, Retry
 from journal._runtime import handle
 from journal._store import Conflict, Pending
+from journal.admin import Admin
 from journal.app.worker import dispatcher
 from journal.testing import ManualClock
 
@@ -247,6 +248,52 @@ def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
     yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2.5)
 
 
+def payloads(new_url: NewUrl, jobs: int = 16, size: int = 1_000_000) -> Iterator[Count]:
+    """Drain a backlog of large operations with four workers, each on its own connections."""
+    url = new_url()
+    done: list[int] = []
+    received: list[int] = []
+    client = handle.import_postgres("client")
+    execute = client.Client.execute
+
+    def count(*arguments: Any) -> Any:
+        reply = execute(*arguments)
+        received.append(len(reply))
+        return reply
+
+    with contextlib.ExitStack() as stack:
+        apps = [stack.enter_context(contextlib.closing(App(url))) for _ in range(4)]
+        for app in apps:
+            app.handler(name="work")(lambda text: done.append(len(text)))
+        apps[0].journal.append_all("work", [(str(number), "x" * size) for number in range(jobs)])
+        stack.enter_context(mock.patch.object(client.Client, "execute", count))
+        for app in apps:
+            stack.enter_context(app.worker())
+        while len(done) < jobs:
+            time.sleep(0.01)
+    yield Count("Bytes that 4 workers receive, per byte of large payloads", sum(received) / sum(done), 3)
+
+
+def status(new_url: NewUrl, jobs: int = 100) -> Iterator[Count]:
+    """Read the status before and after an outage has parked jobs, each at a shared effect."""
+    with contextlib.closing(App(new_url())) as app:
+
+        @app.effect(once_per=lambda number: number, idempotent=True, retry=Retry(attempts=1))
+        def send(number: int) -> None:
+            raise ConnectionError(number)
+
+        work: Any = app.handler(name="work")(lambda number: send(number))  # noqa: PLW0108 - a Python function
+        work.submit_all((str(number), number) for number in range(jobs))
+        admin = Admin(app.journal)
+        before = _statements(admin.status).total()
+        app.recover()
+        if (stalled := admin.status().stalled) != jobs:
+            raise AssertionError(f"{stalled} effects are stalled instead of {jobs}")
+        yield Count(
+            "Round trips of the status per failing job", (_statements(admin.status).total() - before) / jobs, 0.2
+        )
+
+
 def threads(new_url: NewUrl) -> Iterator[Count]:
     """Gather 1,000 async steps."""
     before = threading.active_count()
@@ -351,5 +398,7 @@ MEASURES = (
     shared_limit,
     idle_worker,
     busy_workers,
+    payloads,
+    status,
     threads,
 )

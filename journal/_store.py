@@ -111,11 +111,13 @@ class OperationPage(msgspec.Struct, frozen=True):
             `null`, and only then is `repeated` true.
         through: The position after which the next page starts.
         is_last: Whether the page reaches the end of the log. Other pages may be empty too.
+        omitted: The positions of the operations whose payloads look dropped only because of `may_omit`.
     """
 
     operations: list[bytes]
     through: int
     is_last: bool
+    omitted: Collection[int] = ()
 
 
 class SpaceClass(IntEnum):
@@ -213,7 +215,10 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
 
 
 class Conflict(msgspec.Struct, frozen=True, gc=False):
-    """A write was rejected because `Write.guards` did not match. `rows` has the current row for each of their keys."""
+    """A write was rejected because `Write.guards` did not match. `rows` has the current row for each of their keys.
+
+    If the guard of an operation did match, a remote store may leave out its payload.
+    """
 
     rows: dict[bytes, Row | None]
 
@@ -279,11 +284,13 @@ class Reader(Protocol):
         The list may end early, but has at least one row. Corrupt records are included.
         """
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int, *, may_omit: bool = False) -> OperationPage:
         """Return the next operations of one stream, or of all streams.
 
         The page ends before a corrupt operation. If that comes first, raise `CorruptRecordError` with its position. In
         a read of all streams, any corrupt record may be an operation.
+
+        With `may_omit`, a remote store leaves out the large payloads of a stream, and does not check them.
         """
 
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:

@@ -89,7 +89,9 @@ class MemoryStore:
             if self._log[index] is not None:
                 yield index + 1, self._log[index]
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
+    def read_operations(
+        self, stream: str | None, after: int, limit: int, *, may_omit: bool = False
+    ) -> _store.OperationPage:
         with self._snapshot():
             positions = self._operations.get(stream, [])
             first = bisect.bisect_right(positions, after)

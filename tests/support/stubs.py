@@ -37,7 +37,7 @@ class Stub:
         self._lock = threading.Lock()
         self.calls: list[tuple[Any, ...]] = []
 
-    def __call__(self, *arguments: Any) -> Any:
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
         with self._lock:
             self.calls.append(arguments)
             call_count = len(self.calls)
@@ -45,7 +45,7 @@ class Stub:
         answer = self._answers[min(call_count, len(self._answers)) - 1]
         if isinstance(answer, BaseException):
             raise answer
-        return answer(*arguments) if callable(answer) else answer
+        return answer(*arguments, **keywords) if callable(answer) else answer
 
     @property
     def count(self) -> int:

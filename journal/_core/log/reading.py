@@ -181,9 +181,9 @@ def _decode_each(
 def envelopes(
     reader: _store.Reader, stream: str, after: int, page_size: int = _store.PAGE_RECORDS
 ) -> Iterator[Committed]:
-    """Yield a stream's operations of all epochs after a position, without decoding their payloads."""
+    """Yield a stream's operations of all epochs after a position. Their payloads are undecoded, or left out."""
     is_last = False
     while not is_last:
-        page = reader.read_operations(stream, after, page_size)
+        page = reader.read_operations(stream, after, page_size, may_omit=True)
         yield from map(decode_envelope, page.operations)
         after, is_last = page.through, page.is_last

@@ -114,7 +114,9 @@ class Snapshot(msgspec.Struct):
                 break
         return _log_rows(found, values)
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
+    def read_operations(
+        self, stream: str | None, after: int, limit: int, *, may_omit: bool = False
+    ) -> _store.OperationPage:
         """Return the next operations of one stream, or of all streams."""
         if after >= lmdb_format.POSITION_MAX - SCAN_ROWS:
             return _store.OperationPage([], after, True)

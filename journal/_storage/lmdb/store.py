@@ -143,7 +143,9 @@ class LmdbStore:
         """Return the records at the first of some positions."""
         return self._read(Snapshot.read_records, positions)
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> _store.OperationPage:
+    def read_operations(
+        self, stream: str | None, after: int, limit: int, *, may_omit: bool = False
+    ) -> _store.OperationPage:
         """Return the next operations."""
         return self._read(Snapshot.read_operations, stream, after, limit)
 

@@ -13,7 +13,10 @@ from journal._format.records import EffectEntry, LogRecord, OperationRecord, Ste
 from journal._store import MISSING, Row, index_keys
 
 PackedRow = tuple[bytes, int, bytes | None, int | None, int | None, bytes | None]
-"""A row as the SQL function `pack_row` returns it: `(key, position, value, sequence, checksum, encoded record)`."""
+"""A row as the SQL function `pack_row` returns it: `(key, position, value, sequence, checksum, encoded record)`.
+
+An operation has no checksum if the server has left out its payload, and has checked the rest.
+"""
 
 unpack: Final = msgspec.msgpack.Decoder().decode
 _decode_body: Final = msgspec.msgpack.Decoder(LogRecord).decode
@@ -64,7 +67,7 @@ def load_row(packed: PackedRow) -> Row:
     key, position, value, sequence, checksum, body = packed
     if value is not None:
         return Row(key, position, None, value)
-    if body is None or crc32(body) != checksum:
+    if body is None or checksum not in (None, crc32(body)):
         return Row(key, position, problem=MISSING if body is None else "its checksum is wrong")
     try:
         record = _decode_body(body)

@@ -88,22 +88,23 @@ class QueryReader:
             rows.append(row if first <= position else Row(b"", position, problem=MISSING))
         return rows
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int, *, may_omit: bool = False) -> OperationPage:
         if stream is None:
             query = encode_query("operations", position=after, count=limit)
             page = self.fetch(query, [(STREAMS, prefix_end(STREAMS))])
         else:
-            page = self._fetch_stream("stream", stream, after, limit)
+            page = self._fetch_stream("outline" if may_omit else "stream", stream, after, limit)
+        omitted = {position for _, position, _, _, checksum, _ in page if checksum is None}
         operations: list[bytes] = []
         for row in map(load_row, page):
             if row.problem is not None:
                 if not operations:
                     raise CorruptRecordError(row.position, row.problem, stream=stream)
-                return OperationPage(operations, after, False)
+                return OperationPage(operations, after, False, omitted)
             operations.append(operation_json(row.position, row.record))
             after = row.position
         is_last = len(page) < limit and sum(len(packed[-1]) for packed in page) < PAGE_BYTES_MAX
-        return OperationPage(operations, after, is_last)
+        return OperationPage(operations, after, is_last, omitted)
 
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         return int(self._fetch_stream("last_operation", stream, through, skip))

@@ -124,7 +124,7 @@ class Process:
             raise journal.JournalClosedError(self.location)
         return self.sim.store
 
-    def read_operations(self, stream: str | None, after: int, limit: int) -> OperationPage:
+    def read_operations(self, stream: str | None, after: int, limit: int, *, may_omit: bool = False) -> OperationPage:
         page: OperationPage = self._store().read_operations(stream, after, min(limit, PAGE_RECORDS))
         return page
 

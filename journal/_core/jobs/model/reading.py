@@ -257,8 +257,13 @@ def find_job_at(reader: Reader, name: JobName, position: int | None, *, retired:
     return row
 
 
-def read_backlog(reader: Reader, handler: str, stream: str, limit: int, after: int = 0) -> BacklogPage:
-    """Read the jobs of up to `limit` operations after a handler's cursor and position `after`."""
+def read_backlog(
+    reader: Reader, handler: str, stream: str, limit: int, after: int = 0, *, may_omit: bool = True
+) -> BacklogPage:
+    """Read the jobs of up to `limit` operations after a handler's cursor and position `after`.
+
+    With `may_omit`, a row may lack a large payload, which `read_payloads` then reads.
+    """
     wanted = [store.HANDLERS + handler.encode(), handler_cursor_key(handler), store.EPOCHS + stream.encode()]
     saved, cursor_row, epoch_row = reader.get(wanted)
     if saved is None:
@@ -266,7 +271,7 @@ def read_backlog(reader: Reader, handler: str, stream: str, limit: int, after: i
     cursor = decode_row(cursor_row, records.CursorRow).cursor if cursor_row else 0
     epoch = epoch_of(epoch_row)
     after = max(after, cursor, decode_row(saved, HandlerRow).start, epoch.start, epoch.floor)
-    page = reader.read_operations(stream, after, limit)
+    page = reader.read_operations(stream, after, limit, may_omit=may_omit)
     operations = [decode_envelope(operation) for operation in page.operations]
 
     wanted = []
@@ -281,6 +286,8 @@ def read_backlog(reader: Reader, handler: str, stream: str, limit: int, after: i
         row, submission, labels = rows[3 * index : 3 * index + 3]
         if row is not None:
             jobs.append(row)
+        elif operation.position in page.omitted:
+            jobs.append(Row(b"", 0, _unrecorded(handler, operation.position, operation, submission, labels)))
         elif not operation.repeated:  # An erased operation gets no new job.
             job = _unrecorded(handler, operation.position, operation, submission, labels)
             jobs.append(Row(b"", 0, job, bytes(operation.operation)))

@@ -326,13 +326,13 @@ class Queue:
             handler = self.handlers[rotation.popleft()]
             try:
                 lanes = yield from self._filled_lanes(handler, excluded, chosen, checked, slots)
+                if not lanes:
+                    continue
+                lane = min(lanes, key=partial(_rank, turns))
+                choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
             except CorruptRecordError as error:  # This round must still record how the running jobs have ended.
                 errors.append(error)
                 continue
-            if not lanes:
-                continue
-            lane = min(lanes, key=partial(_rank, turns))
-            choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
             chosen.setdefault(keys.key_of(choice.job.row.record), choice)
             if choice.write is not None or not choice.needs_slot:
                 rotation.appendleft(handler.name)
@@ -363,6 +363,7 @@ class Queue:
         ctx, payload = self._app.ctx, row.value
         if handler.limits or (row.record.is_unprepared and (handler.labels or handler.priority)):
             (payload,) = yield Read(partial(reading.read_payloads, jobs=[row]), basis=lane.basis)
+            row = msgspec.structs.replace(row, value=payload)  # A full limit puts the row back into its lane.
         job = intake.prepare(ctx, handler, row, payload)
         if row.record.order is None:
             job.fields["order"] = b""

@@ -216,7 +216,10 @@ def join_schedule_group(reader: Reader, job: NewJob, at: int) -> Write:
 def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
     """Record one page of the jobs after a handler's cursor, and move the cursor."""
     basis: Basis = set()
-    read = partial(reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS)
+    # Every payload is needed here. Reading them with the page bounds its size.
+    read = partial(
+        reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS, may_omit=False
+    )
     page: reading.BacklogPage = yield Read(read, basis=basis)
     rows = [row for row in page.jobs if row.record.order is None and row.record.status not in records.FINISHED]
     payloads = yield Read(partial(reading.read_payloads, jobs=rows), basis=basis)

@@ -37,6 +37,44 @@ CREATE TYPE :schema.query AS (
     positions bigint[]
 );
 
+-- Return the record of a large operation with an empty payload, or else null. A payload of up to 32 KiB costs less than
+-- another round trip. The checksum covers the payload, so the hash chain checks the other fields instead.
+CREATE FUNCTION :schema.without_payload(body bytea, place bigint, number bigint, appended_at bigint, link bytea)
+RETURNS bytea LANGUAGE plpgsql STABLE STRICT AS $$
+DECLARE
+    fields bytea;
+    previous bytea;
+BEGIN
+    IF length(body) <= 32768 THEN
+        RETURN NULL;
+    END IF;
+    fields := substr(body, 3, 16384);  -- after the array's marker and the record's tag
+    -- The payload follows the time (8 bytes) and its own hash (a marker of 2 bytes, and 16 more).
+    fields := substr(fields, 1, position(int8send(appended_at) || E'\\xc410'::bytea IN fields) + 25);
+    previous := coalesce(
+        (SELECT digest FROM :schema.log WHERE position = place - 1),
+        (SELECT substr(sha256(textsend(journal_id)), 1, 16) FROM :schema.header));
+    IF link <> substr(sha256(previous || int8send(place) || int8send(number) || E'\\x96'::bytea || fields), 1, 16) THEN
+        RETURN NULL;
+    END IF;
+    RETURN E'\\x9801'::bytea || fields || E'\\xc400'::bytea;
+END $$;
+
+-- Act like get_rows, but use without_payload for the keys that are not among full_keys.
+CREATE FUNCTION :schema.get_outlines(keys bytea[], full_keys bytea[]) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (
+        SELECT :schema.pack_list(count(*)::integer, string_agg(:schema.pack_row(
+            key, position, value, sequence, CASE WHEN outline IS NULL THEN checksum END, coalesce(outline, body)
+        ), '' ORDER BY key))
+        FROM (
+            SELECT map.*, sequence, checksum, body, CASE WHEN map.key <> ALL (full_keys) THEN
+                :schema.without_payload(body, log.position, sequence, at, digest) END AS outline
+            FROM :schema.map LEFT JOIN :schema.log ON value IS NULL AND log.position = map.position
+            WHERE map.key = ANY (keys) OFFSET 0  -- calls the function only once
+        ) AS stored);
+END $$;
+
 CREATE FUNCTION :schema.get_rows(keys bytea[]) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN (
@@ -100,7 +138,7 @@ BEGIN
         positions := ARRAY(
             SELECT position FROM :schema.log WHERE sequence IS NOT NULL AND position > q.position
             ORDER BY position LIMIT q.count);
-    WHEN 'stream' THEN
+    WHEN 'stream', 'outline' THEN
         -- With "stream = q.stream", the planner could filter the whole log in primary key order.
         positions := ARRAY(
             SELECT position FROM :schema.log WHERE (stream, position) > (q.stream, q.position) AND stream <= q.stream
@@ -112,6 +150,20 @@ BEGIN
                 SELECT position, kind FROM :schema.log WHERE position >= wanted ORDER BY position LIMIT 1) AS next
             WHERE kind = 'pruned');
     END CASE;
+    IF q.method = 'outline' THEN
+        RETURN (
+            SELECT :schema.pack_list(count(*)::integer, string_agg(
+                :schema.pack_row(''::bytea, position, NULL::bytea, sequence, checksum, body), '' ORDER BY position))
+            FROM (
+                SELECT *, sum(length(body)) OVER (ORDER BY position) - length(body) AS bytes_before FROM (
+                    SELECT position, sequence, CASE WHEN outline IS NULL THEN checksum END, coalesce(outline, body)
+                    FROM (
+                        SELECT *, :schema.without_payload(body, position, sequence, at, digest) AS outline
+                        FROM :schema.log WHERE position = ANY (positions) OFFSET 0  -- calls the function only once
+                    ) AS stored
+                ) AS page (position, sequence, checksum, body)
+            ) AS sized WHERE bytes_before < q.bytes);
+    END IF;
     RETURN (
         SELECT :schema.pack_list(count(*)::integer, string_agg(
             :schema.pack_row(''::bytea, position, NULL::bytea, sequence, checksum, body), '' ORDER BY position))

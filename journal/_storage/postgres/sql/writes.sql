@@ -120,6 +120,7 @@ BEGIN
         writes integer[] := s.guard_writes;
         indexes integer[] := s.guard_indexes;
         wanted bytea[];
+        failed bytea[] := '{}';
     BEGIN
         FOR i IN 1..cardinality(writes) LOOP
             IF actual[indexes[i]] <> expected[indexes[i]] AND get_byte(statuses, writes[i]) = ascii('a') THEN
@@ -129,9 +130,12 @@ BEGIN
         FOR i IN 1..cardinality(writes) LOOP
             IF get_byte(statuses, writes[i]) = ascii('c') THEN
                 wanted := array_append(wanted, keys[indexes[i]]);
+                IF actual[indexes[i]] <> expected[indexes[i]] THEN
+                    failed := array_append(failed, keys[indexes[i]]);
+                END IF;
             END IF;
         END LOOP;
-        rows := :schema.get_rows(wanted);
+        rows := :schema.get_outlines(wanted, failed);
     END;
 END $$;
 
