@@ -80,6 +80,12 @@ def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | N
     return found
 
 
+def locate_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, int]:
+    """Return the positions of those of some rows that exist, by key. No record is read."""
+    ranges = reader.locate([store.key_range(key) for key in wanted], 1)
+    return {key: position for found in ranges for key, position in found.items()}
+
+
 def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") -> list[Row[Any]]:
     """Read up to `limit` rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
     rows = reader.scan(max(start, prefix), store.prefix_end(prefix), limit)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from journal import _store as store
-from journal._core.jobs.model.reading import get_all, read_calls, read_waiters
+from journal._core.jobs.model.reading import get_all, locate_all, read_calls, read_waiters
 from journal._core.jobs.model.states import notify, supersede
 from journal._format import job_index as keys
 from journal._format.job_index import JOBS, Topic
@@ -15,50 +15,71 @@ from journal._format.records import FINISHED, CallRecord, JobRecord, MessageReco
 from journal._store import WATCHED, Reader, Row, Write
 
 _UNREAD: Final = "the job finished without reading this message"
+_ALL_ROWS: Final = 2**31 - 1
+"""Keys are not in the order of delivery, so finding a job's next value takes the keys of all."""
+
+IsInTime = Callable[[Row[Any]], bool]
 
 
 class Inbox:
-    """The values that were delivered to one job, as last read, and which of them its waits have taken."""
+    """The values of one job that have been read so far, and which of them its waits have taken."""
 
     def __init__(self, job: bytes) -> None:
         self._job = job
-        self._values: dict[str, list[Row[MessageRecord]]] = {}
+        self._rows: dict[bytes, Row[MessageRecord]] = {}
         self._taken_by: dict[bytes, int] = {}
 
-    def read(self, reader: Reader, name: str | None = None) -> None:
-        """Read the values again: those of one name, or all."""
-        prefix = keys.EVENTS + self._job if name is None else keys.events_prefix(self._job, name)
-        values: dict[str, list[Row[MessageRecord]]] = {}
-        for row in sorted(store.checked(store.scan_all(reader, prefix)), key=attrgetter("position")):
-            values.setdefault(row.record.name, []).append(row)
-        self._values.update(values)
+    def read(self, reader: Reader, name: str, is_in_time: IsInTime = lambda _: True) -> None:
+        """Read the values of a name as far as the next one that `is_in_time`.
+
+        It reads as many at once as the job has taken, so that a long queue needs few reads.
+        """
+        used, count = self.used(), len(self._taken_by) or 1
+        queued = _locate_values(reader, keys.events_prefix(self._job, name))
+        unused = [key for key, position in queued.items() if position not in used]
+        for start in range(0, len(unused), count):
+            self.load(reader, unused[start : start + count])
+            if self.next_value(name, is_in_time):
+                return
+
+    def read_taken(self, reader: Reader) -> None:
+        """Read the values that waits have taken, which a replay returns again."""
+        if taken := set(self._taken_by.values()) - {0}:
+            queued = _locate_values(reader, keys.EVENTS + self._job)
+            self.load(reader, [key for key, position in queued.items() if position in taken])
+
+    def load(self, reader: Reader, wanted: list[bytes]) -> list[Row[MessageRecord]]:
+        """Read and return the values with some keys."""
+        rows = {key: row for key, row in get_all(reader, wanted).items() if row}
+        self._rows.update(rows)
+        return list(rows.values())
 
     def note_call(self, call: CallRecord) -> None:
         """Take account of the latest record of a call."""
         if call.kind == "wait" and not call.sources:
             self._taken_by[call.key] = call.answer[0] if call.answer else 0
 
-    def unused(self) -> list[Row[MessageRecord]]:
-        """Return the values that no wait has taken or rejected."""
-        used = self.used()
-        return [row for rows in self._values.copy().values() for row in rows if row.position not in used]
-
-    def next_value(
-        self, name: str, is_in_time: Callable[[Row[Any]], bool] = lambda _: True
-    ) -> Row[MessageRecord] | None:
+    def next_value(self, name: str, is_in_time: IsInTime = lambda _: True) -> Row[MessageRecord] | None:
         """Return the first value of a name that no wait has taken or rejected, and that `is_in_time`."""
         used = self.used()
-        return next((row for row in self._values.get(name, ()) if row.position not in used and is_in_time(row)), None)
+        rows = [row for row in self._rows.copy().values() if row.position not in used and row.record.name == name]
+        return min(filter(is_in_time, rows), key=attrgetter("position"), default=None)
 
-    def value_at(self, name: str, position: int) -> Row[MessageRecord] | None:
+    def value_at(self, position: int) -> Row[MessageRecord] | None:
         """Return the value that was delivered at a position."""
-        return next((row for row in self._values.get(name, ()) if row.position == position), None)
+        return next((row for row in self._rows.copy().values() if row.position == position), None)
 
     def used(self) -> frozenset[int]:
         """Return the positions of the values that were taken or rejected, and of the expiries."""
-        rows = (row for rows in self._values.copy().values() for row in rows)
+        rows = self._rows.copy().values()
         void = [row.position for row in rows if row.record.value is None or row.record.error is not None]
         return frozenset([*void, *self._taken_by.copy().values()])
+
+
+def _locate_values(reader: Reader, prefix: bytes) -> dict[bytes, int]:
+    """Return the position of each value by its key, in the order of delivery. No value is read."""
+    (positions,) = reader.locate([(prefix, store.prefix_end(prefix))], _ALL_ROWS)
+    return dict(sorted(positions.items(), key=itemgetter(1)))
 
 
 def event_topic(name: str) -> bytes:
@@ -89,20 +110,32 @@ def finished_jobs(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, Row[Jo
     return {Topic.JOB + key[1:]: row for key, row in rows.items() if row and row.record.status in FINISHED}
 
 
+def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]:
+    """Act like `finished_jobs`, but return only the position of each record, which may hold a large result."""
+    jobs = {topic: keys.split_job_key(topic[1:]) for topic in topics if topic.startswith(Topic.JOB)}
+    prefixes = {handler: [keys.status_prefix(status, handler) for status in FINISHED] for handler, _ in jobs.values()}
+    wanted = {
+        prefix + topic[1:9]: topic  # A `job_key` starts with the position of the operation.
+        for topic, (handler, _) in jobs.items()
+        for prefix in prefixes[handler]
+    }
+    return {wanted[key]: position for key, position in locate_all(reader, wanted).items()}
+
+
 def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:
     """Return whether one of the jobs in `topics` has finished, or one of the events has a value that is not in `used`."""
     for name in event_names(topics):
-        if any(row.position not in used for row in store.scan_all(reader, keys.events_prefix(job, name))):
+        if any(position not in used for position in _locate_values(reader, keys.events_prefix(job, name)).values()):
             return True
-    return bool(finished_jobs(reader, topics))
+    return bool(locate_finished(reader, topics))
 
 
 def read_ready(reader: Reader, inbox: Inbox, topics: Iterable[bytes]) -> dict[bytes, Row[Any]]:
-    """Read the sources of a wait that are ready. Return the finished job or the next value of each, by topic.
+    """Read the sources of a wait that are ready, by topic.
 
-    The row for a deleted job has only its time.
+    The row for an event is its next value, that for a job has only its position, and that for a deleted job its time.
     """
-    ready: dict[bytes, Row[Any]] = {**finished_jobs(reader, topics)}
+    ready: dict[bytes, Row[Any]] = {topic: Row(b"", end) for topic, end in locate_finished(reader, topics).items()}
     for topic in topics:
         if topic.startswith(Topic.DELETED_JOB):
             ready[topic] = Row(b"", 0, MessageRecord(b"", "", int.from_bytes(topic[-8:]), None))
@@ -133,10 +166,10 @@ def wake_watchers(reader: Reader, job: JobRecord, at: int) -> list[Write]:
 
 def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
     """Read the values that a job has not taken. One that has ended a `wait_any` or `wait_all` counts as read."""
-    inbox = Inbox(keys.key_of(job))
-    inbox.read(reader)
-    if not inbox.unused():
+    queued = _locate_values(reader, keys.EVENTS + keys.key_of(job))
+    if not queued:
         return []
+    inbox = Inbox(keys.key_of(job))
     noticed: set[str] = set()
     for row in sorted(read_calls(reader, job), key=attrgetter("position")):
         call = row.record
@@ -145,8 +178,10 @@ def _read_unread(reader: Reader, job: JobRecord) -> list[Row[MessageRecord]]:
             noticed.update(event_names(call.sources[index] for index in call.answer or ()))
         elif call.kind == "wait" and call.answer:
             noticed.discard(call.name)
-    seen = [inbox.next_value(name) for name in noticed]
-    return [row for row in inbox.unused() if row not in seen]
+    taken = inbox.used()
+    rows = inbox.load(reader, [key for key, position in queued.items() if position not in taken])
+    used, seen = inbox.used(), [inbox.next_value(name) for name in noticed]
+    return [row for row in rows if row.position not in used and row not in seen]
 
 
 def in_checking_order(topics: Iterable[bytes]) -> list[bytes]:

@@ -114,4 +114,4 @@ def _read_changes(execution: Execution, wanted: list[bytes], last_head: int, rea
     used = execution.history.inbox.used()
     events = [topic for topic in wanted if topic.startswith(Topic.EVENT)]
     changed = {topic for topic in events if topics.has_changed(reader, execution.key, [topic], used)}
-    return head, changed | topics.finished_jobs(reader, wanted).keys()
+    return head, changed | topics.locate_finished(reader, wanted).keys()

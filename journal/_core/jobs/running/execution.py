@@ -76,6 +76,7 @@ class Execution:
         uses: How often each call, or each name of a wait, was used in this execution.
         waits: The latest call that used each name of a wait.
         new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
+        job_topics: The topic of each job that a wait has looked up in this execution.
         patches: The answers that `App.patched` has chosen in this execution.
         last_seen: The highest position of an outcome that the handler has got.
         is_live: Whether the execution has written or run anything.
@@ -115,6 +116,7 @@ class Execution:
         self.uses: Counter[Any] = Counter()
         self.waits: dict[str, OpenCall] = {}
         self.new_waits: set[CallId] = set()
+        self.job_topics: dict[reading.JobName, bytes] = {}
         self.patches: dict[str, bool] = {}
         self.last_seen = 0
         self.is_live = False

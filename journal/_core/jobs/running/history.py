@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from journal._codec.keys import decode_key
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import declaration
@@ -41,7 +42,7 @@ class History:
         self._by_arguments: dict[tuple[str, bytes | None], list[CallRecord]] = {}
 
     def read(self, reader: Reader) -> None:
-        """Read the calls, their results and the delivered values."""
+        """Read the calls, their results and the values that they have taken."""
         for row in sorted(reading.read_calls(reader, self._job), key=first_position):
             self.remember(row)
         calls = [row.record for row in self.calls.values()]
@@ -58,15 +59,14 @@ class History:
             if result is not None:
                 self.results[call_id(steps[key])] = result
 
-        single_waits = [call for call in calls if len(call.sources) == 1]
-        finished = topics.finished_jobs(reader, [call.sources[0] for call in single_waits])
-        for call in single_waits:
+        result_waits = [call for call in calls if call.sources and decode_key(call.key)[0] == "result"]
+        finished = topics.finished_jobs(reader, [call.sources[0] for call in result_waits])
+        for call in result_waits:
             if call.sources[0] in finished:
                 self.results[call_id(call)] = finished[call.sources[0]]
 
         self.last_wait = next((call for call in reversed(calls) if call.kind == "wait"), None)
-        if self.last_wait is not None:
-            self.inbox.read(reader)
+        self.inbox.read_taken(reader)
 
     def remember(self, row: Row[CallRecord]) -> None:
         """Note the latest record of a call."""

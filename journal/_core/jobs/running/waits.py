@@ -27,7 +27,7 @@ from journal._core.requests import Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
 from journal._format.records import FINISHED, UNFINISHED, CallRecord, JobRecord, MessageRecord, RestoredRow, WaitReason
-from journal._store import Decision, Reader, Receipt, Row, Write, scan_all
+from journal._store import Decision, Reader, Receipt, Row, Write, identity_key, scan_all
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX
 from journal.errors import JobNotFoundError, WaitTimeoutError
@@ -165,7 +165,7 @@ def wait_for(
         answer = call.answer
     else:
         answer = yield from _take_value(execution, open_call, call, codec)
-    event = inbox.value_at(call.name, answer[0]) if answer else None
+    event = inbox.value_at(answer[0]) if answer else None
     if event is None:
         if default is ...:
             raise WaitTimeoutError(call.name)
@@ -186,9 +186,9 @@ def _take_value(
     """Record and return the answer of a `wait_for`."""
     inbox = execution.history.inbox
     while True:
-        if inbox.next_value(call.name) is None:
-            yield Read(partial(inbox.read, name=call.name))
         deadline = yield from _read_deadline(execution, call)
+        if inbox.next_value(call.name, deadline.is_met_by) is None:
+            yield Read(partial(inbox.read, name=call.name, is_in_time=deadline.is_met_by))
         if event := inbox.next_value(call.name, deadline.is_met_by):
             if (yield from _fits(execution, call, event, codec)):
                 yield from _take_turn(execution, open_call, event.record.at, event.position)
@@ -212,7 +212,7 @@ def _fits(execution: Execution, call: CallRecord, event: Row[MessageRecord], cod
         return True
     rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
     yield from execution.recorder.record_all([], rejection)
-    yield Read(partial(execution.history.inbox.read, name=call.name))
+    yield Read(partial(execution.history.inbox.load, wanted=[event.key]))
     return False
 
 
@@ -234,7 +234,6 @@ def _expire(execution: Execution, open_call: OpenCall, call: CallRecord, deadlin
         result = yield from execution.recorder.record_all([Update(call, {"answer": ()})], extra=Decision(expiry))
     except _ValueArrived:
         execution.replay.give_way(open_call)
-        yield Read(partial(execution.history.inbox.read, name=call.name))
         return False
     return isinstance(result, Receipt)
 
@@ -280,7 +279,7 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
 ) -> Steps[list[int]]:
     """Wait for all sources or for any, and return the indexes of those that count. See `App.wait_all`."""
     call = yield from _begin(execution, open_call, name, "all" if needs_all else "any", timeout, "timeout")
-    wanted, jobs = yield from _find_sources(call, sources, find)
+    wanted, jobs = yield from _find_sources(execution, call, sources, find)
     if call.answer is None:
         old, new = set(call.sources), set(wanted)
         if old != new and call_id(call) in execution.replay.patched_waits:
@@ -292,7 +291,7 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
                 yield from _record_sources(execution, call, wanted, jobs)
                 break
             except JobNotFoundError:  # Retention has just deleted one.
-                wanted, jobs = yield from _find_sources(call, sources, find)
+                wanted, jobs = yield from _find_sources(execution, call, sources, find)
         chosen = yield from _gather(execution, open_call, call, wanted, needs_all)
     else:
         yield from execution.take_turn(open_call, call)
@@ -306,23 +305,45 @@ def wait_for_sources(  # noqa: PLR0917 - the parameters of `App.wait_all`
 
 
 def _find_sources(
-    call: CallRecord, sources: Sequence[str | JobName], find: FindJobs
+    execution: Execution, call: CallRecord, sources: Sequence[str | JobName], find: FindJobs
 ) -> Steps[tuple[tuple[bytes, ...], list[Row[JobRecord]]]]:
-    """Return the topic of each source, and the jobs that still exist.
+    """Return the topic of each source, and the existing jobs that had to be read.
 
     A job that the wait has recorded as deleted is not read again, because its ID may have been forgotten or reused.
+    A wait that is over needs only topics, so it uses those that earlier waits have found.
     """
-    recorded = {topic[:-8]: topic for topic in call.sources}
+    deleted = {topic[:-8]: topic for topic in call.sources if topic[:1] == keys.Topic.DELETED_JOB}
     found: dict[str | JobName, bytes] = {}
+    if call.answer is not None:
+        found.update(execution.job_topics.items())
     for source in sources:
-        if not isinstance(source, JobName):
+        if isinstance(source, str):
             found[source] = topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
-        elif topic := recorded.get(topics.deleted_prefix(source.handler, source.op_id)):
+        elif deleted and (topic := deleted.get(topics.deleted_prefix(source.handler, source.op_id))):
             found[source] = topic
-    names = [source for source in sources if isinstance(source, JobName) and source not in found]
-    jobs = yield from find(names)
-    found.update(zip(names, (topics.job_topic(row.record) for row in jobs), strict=True))
-    return tuple(found[source] for source in sources), [row for row in jobs if not row.record.is_expired]
+    jobs: list[Row[JobRecord]] = []
+    if names := [source for source in sources if source not in found and isinstance(source, JobName)]:
+        looked_up = yield Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
+        if others := [name for name in names if name not in looked_up]:
+            jobs = yield from find(others)
+            looked_up.update(zip(others, (topics.job_topic(row.record) for row in jobs), strict=True))
+        execution.job_topics.update(looked_up)
+        found.update(looked_up)
+    return tuple([found[source] for source in sources]), [row for row in jobs if not row.record.is_expired]
+
+
+def _locate_finished_children(execution: Execution, names: list[JobName], reader: Reader) -> dict[JobName, bytes]:
+    """Return the topics of the finished jobs that this one has submitted. Retention keeps those without a new `watch`."""
+    wanted = {}
+    for name in names:
+        submission = execution.history.calls.get(("submit", encode_key((name.stream or "", name.op_id))))
+        if submission and name.epoch and submission.record.answer == (name.epoch,):
+            wanted[identity_key(submission.record.name, name.epoch, name.op_id)] = name
+    children = {
+        keys.Topic.JOB + keys.job_key(wanted[key].handler, position): wanted[key]
+        for key, position in reading.locate_all(reader, wanted).items()
+    }
+    return {children[topic]: topic for topic in topics.locate_finished(reader, children)}
 
 
 def _gather(
@@ -349,12 +370,15 @@ def _gather(
         else:
             yield from _block(execution, open_call, call, reason, topics=tuple(missing))
 
-    chosen = sorted(ready, key=lambda topic: (ready[topic].position, ready[topic].record.at))
+    chosen = sorted(ready, key=lambda topic: (ready[topic].position, ready[topic].position or ready[topic].record.at))
     if not needs_all:
         del chosen[1:]
     if chosen and not (needs_all and missing):
         last = ready[chosen[-1]]
-        yield from _take_turn(execution, open_call, last.record.at, last.position)
+        if last.record is None and not (open_call.is_main and len(execution.replay.open_calls) == 1):
+            # Only the record has the time, which orders this wait among those of other branches.
+            last = (yield Read(partial(topics.finished_jobs, topics=chosen[-1:]))).get(chosen[-1], last)
+        yield from _take_turn(execution, open_call, last.record and last.record.at, last.position)
     else:
         yield from _take_turn(execution, open_call, call.due_at)
     answer = set(chosen)
@@ -368,8 +392,11 @@ def _read_in_time(
     inbox: topics.Inbox, wanted: tuple[bytes, ...], deadline: _Deadline, reader: Reader
 ) -> dict[bytes, Row[Any]]:
     """Read the sources that were ready before the deadline. A job can get more records after it has finished."""
+    found = topics.read_ready(reader, inbox, wanted)
+    if deadline.passed_at is None:
+        return found
     ready = {}
-    for topic, row in topics.read_ready(reader, inbox, wanted).items():
+    for topic, row in (found | topics.finished_jobs(reader, found)).items():
         versions = [row]
         if isinstance(row.record, JobRecord) and not deadline.is_met_by(row):
             versions = [each for each in read_versions(reader, row) if each.record.status in FINISHED]
