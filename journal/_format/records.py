@@ -317,7 +317,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         worker: The host and the process of `owner`.
         claim: For a job that was changed while it ran, the position of the claim of that execution.
         is_isolated: Whether the job is running alone in its worker.
-        ready_at: When a ready job became due.
+        ready_at: When a ready job became due. A resumed job that has a time after `at` lets other jobs go first.
         ready_after: A position that orders ready jobs with the same `ready_at`; 0 if the job is not ready.
         assignee: The ID of the only worker that may claim a ready job, or 0.
         is_new: Whether the job has never been claimed.
@@ -326,6 +326,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         debounced_after: The `operation` of that job. The two fields are the burst's place in every line.
         topics: The things whose change wakes the job. See `Topic`.
         gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
+        yields_until: The earliest `ready_at` that the completion of an awaited job gives this one, or 0.
         awaited_limits: The counts of the limits that a delayed call or execution has to take together.
         limited_since: When the job first waited for those limits, or 0.
         counts: The counts of the handler's limits in which the execution holds a slot, under the number `permit`.
@@ -402,6 +403,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     cancellation: Cancellation | None = None
     forces_children: bool = False
     debounced_after: int = 0
+    yields_until: int = 0
 
 
 class CallRecord(Stored, frozen=True, tag=8):

@@ -40,6 +40,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     wait: str | None = None
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None
+    yields_until: int = 0
     awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
     required_declarations: tuple[str, ...] = ()
@@ -56,7 +57,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 
 _STORED_FIELDS: Final = (
     *("reason", "error", "traceback", "result", "due_at", "effect", "wait", "topics", "gather", "awaited_limits"),
-    *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence"),
+    *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence", "yields_until"),
 )
 """The fields of an `Ending` that are copied to the job's record."""
 FINAL_EVENTS: Final = ("complete", "fail", "cancel")
@@ -117,7 +118,7 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
         elif ending.event in FINAL_EVENTS:
             writes = finish(reader, row, ending.event, at, is_settled=ending.is_settled, **_fields(job, ending))
             if watched:
-                writes += topics.wake_watchers(reader, job, at)
+                writes += topics.wake_watchers(reader, job, at, has_completed=ending.event == "complete")
         elif row.record.cancellation != job.cancellation:
             writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:

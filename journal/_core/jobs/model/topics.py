@@ -157,9 +157,9 @@ def watch(topics: Iterable[bytes]) -> Write:
     return Write(rows=[(WATCHED + topic[1:], b"\x01") for topic in topics if topic.startswith(Topic.JOB)])
 
 
-def wake_watchers(reader: Reader, job: JobRecord, at: int) -> list[Write]:
+def wake_watchers(reader: Reader, job: JobRecord, at: int, *, has_completed: bool = False) -> list[Write]:
     """Return the writes for a watched job that is finishing. They wake its waiters, and mark its unread values."""
-    wakes = [notify(row, at) for row in read_waiters(reader, job_topic(job))]
+    wakes = [notify(row, at, is_urgent=not has_completed) for row in read_waiters(reader, job_topic(job))]
     marks = [supersede(row, at, value=None, actor=None, note=None, error=_UNREAD) for row in _read_unread(reader, job)]
     return [Write(rows=[(WATCHED + keys.key_of(job), None)]), *wakes, *marks]
 

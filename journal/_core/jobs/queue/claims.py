@@ -322,13 +322,20 @@ class Queue:
         turns = self._turns.copy()
         chosen: dict[bytes, _Choice] = {}
         checked: set[Lane] = set()
-        while rotation and slots and len(chosen) < PAGE_RECORDS + slots:
+        yielding: deque[str] = deque()
+        while (rotation or yielding) and slots and len(chosen) < PAGE_RECORDS + slots:
+            if not rotation:  # No other job needs the remaining slots.
+                rotation, now = yielding.copy(), TIME_MAX
+                yielding.clear()
             handler = self.handlers[rotation.popleft()]
             try:
                 lanes = yield from self._filled_lanes(handler, excluded, chosen, checked, slots)
                 if not lanes:
                     continue
-                lane = min(lanes, key=partial(_rank, turns))
+                if not (due := [lane for lane in lanes if not lane.is_yielding(now)]):
+                    yielding.append(handler.name)
+                    continue
+                lane = min(due, key=partial(_rank, turns))
                 choice = yield from self._prepare(handler, lane, lane.jobs.popleft())
             except CorruptRecordError as error:  # This round must still record how the running jobs have ended.
                 errors.append(error)
@@ -353,7 +360,8 @@ class Queue:
             if lane.jobs and lane.is_contended and lane not in checked:
                 yield from lane.drop_claimed(slots)
                 checked.add(lane)
-            if not lane.jobs and lane.has_more:
+            may_be_overtaken = lane not in checked and lane.is_yielding(self._app.ctx.now())
+            if lane.has_more and (not lane.jobs or may_be_overtaken):
                 yield from lane.refill(self._share(handler.name, lane), taken)
                 checked.add(lane)
         return [lane for lane in lanes if lane.jobs]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Container
 from functools import partial
+from itertools import islice
 from typing import Final
 from zlib import crc32
 
@@ -85,6 +86,12 @@ class Lane:
     def is_idle(self) -> bool:
         """Return whether the lane can be dropped until a survey finds work for it."""
         return not self.jobs and not self.has_more
+
+    def is_yielding(self, now: int) -> bool:
+        """Return whether the next job should only get a slot that no other job needs. See `JobRecord.yields_until`."""
+        return self.kind is LaneKind.RESUMED and any(
+            row.record.at <= now < row.record.ready_at for row in islice(self.jobs, 1)
+        )
 
     def fill(self, rows: list[Row[JobRecord]], share: Share, basis: Basis, *, has_more: bool) -> None:
         """Choose the jobs to try from the first rows of the lane. Shares never override priorities."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from functools import partial
+from typing import Final
 
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
@@ -14,6 +15,13 @@ from journal._core.jobs.running.path import diverge, offer_cancellation
 from journal._core.requests import Block, LetTasksRun, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader
+
+_YIELD_CALLS_MIN: Final = 32
+"""A job with fewer recorded calls is cheap to replay, and keeps its turn."""
+_YIELD_NS_PER_CALL: Final = 1_000_000
+"""Several times the cost of replaying a call, so that replays take a small part of a busy worker's time."""
+_YIELD_NS_MAX: Final = 2_000_000_000
+"""Bounds how late a job learns of a failure that follows a result."""
 
 
 def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
@@ -80,9 +88,24 @@ def _suspend(execution: Execution) -> Suspended:
         due_at=waits[0].due_at,
         topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
         gather=shown.gather if len(waits) == 1 else None,
+        yields_until=_yields_until(execution, waits),
         awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
         limited_since=min((wait.limited_since for wait in limited), default=0),
     )
+
+
+def _yields_until(execution: Execution, waits: list[Wait]) -> int:
+    """Return until when other jobs go first, so that a job which collects many results is not replayed for each.
+
+    That never delays the first result, which may decide a race, nor a `wait_any` with several sources.
+    """
+    history = execution.history
+    is_collecting = all(wait.reason == "job" and len(wait.topics) == 1 for wait in waits)
+    if len(history.calls) < _YIELD_CALLS_MIN or not is_collecting or execution.job.priority:
+        return 0
+    if not any(kind == "wait" for kind, _ in history.results):
+        return 0
+    return execution.ctx.now() + min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
 
 
 def _poll(execution: Execution, last_head: int) -> Steps[int]:
