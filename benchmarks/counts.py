@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import cProfile
 import threading
 import time
 from collections import Counter
@@ -387,6 +388,87 @@ def busy_workers(new_url: NewUrl) -> Iterator[Count]:
     yield Count("Extra round trips of a pass beside 10 busy workers instead of 2", passes[10] - passes[2], 2)
 
 
+def _calls_of_last_replay(url: str, children: int) -> int:
+    profile, clock = cProfile.Profile(), ManualClock()
+    with _polls_held_still(), contextlib.closing(App(url, concurrency=1, clock=clock)) as app:
+        child: Any = app.handler(name="child")(lambda number: number)
+
+        @app.handler
+        def parent(count: int) -> None:
+            jobs = child.submit_all((str(number), number) for number in range(count))
+            app.wait_all("end", jobs)
+            while jobs:
+                jobs.remove(app.wait_any("next", jobs))
+            app.sleep("later", 60)
+
+        parent.submit(children, id="1")
+        app.recover()
+        clock.advance(60)
+        profile.runcall(app.recover)
+    return sum(entry.callcount for entry in profile.getstats() if not isinstance(entry.code, str))
+
+
+def wait_any_loop(new_url: NewUrl) -> Iterator[Count]:
+    """Replay a job that has taken each of its children with `wait_any`."""
+    few, many = _calls_of_last_replay(new_url(), 12), _calls_of_last_replay(new_url(), 48)
+    yield Count("Python calls to replay a wait_any loop, 48 children against 12", many / few, 5.5)
+
+
+def collecting(new_url: NewUrl, children: int = 60) -> Iterator[Count]:
+    """Collect the results of children with one slot, so that the parent is suspended whenever a child runs."""
+    runs: Counter[str] = Counter()
+    with contextlib.closing(App(new_url(), concurrency=1, clock=ManualClock())) as app:
+        child: Any = app.handler(name="child")(lambda number: number)
+
+        @app.handler
+        async def parent(style: str) -> list[int]:
+            runs[style] += 1
+            jobs = await child.submit_all_async((f"{style}/{number}", number) for number in range(children))
+            if style == "gather":
+                return await asyncio.gather(*(job.result_async() for job in jobs))
+            return [await job.result_async() for job in jobs]
+
+        for style in ("gather", "a loop"):
+            job = parent.submit(style, id=style)
+            app.recover()
+            job.result(0)
+            yield Count(f"Runs of a parent that collects {children} results with {style}", runs[style], 5)
+
+
+def unread_values(new_url: NewUrl, count: int = 20, size: int = 200_000) -> Iterator[Count]:
+    """Wait for children without reading their results, and read one of many messages."""
+    client, received = handle.import_postgres("client"), list[int]()
+    execute = client.Client.execute
+
+    def measure(self: Any, *arguments: Any, **options: Any) -> bytes:
+        reply: bytes = execute(self, *arguments, **options)
+        received.append(len(reply))
+        return reply
+
+    with contextlib.closing(App(new_url(), concurrency=1)) as app:
+        child: Any = app.handler(name="child")(lambda _: "x" * size)
+
+        @app.handler
+        def parent(_: int) -> None:
+            jobs = child.submit_all((str(number), number) for number in range(count))
+            app.wait_for("start")
+            app.wait_any("first", jobs)
+            app.wait_all("all", jobs)
+            app.wait_for("text")
+            app.wait_for("end")
+
+        job = parent.submit(0, id="1")
+        app.recover()
+        for number in range(count):
+            job.deliver("text", "x" * size, id=str(number))
+        job.deliver("start")
+        with mock.patch.object(client.Client, "execute", measure):
+            app.recover()
+        if job.info().wait != "end":
+            raise AssertionError("the parent has not passed its waits")
+    yield Count(f"Values received to read one of {2 * count} messages and results", sum(received) / size, 4)
+
+
 MEASURES = (
     per_job,
     resume,
@@ -401,4 +483,7 @@ MEASURES = (
     payloads,
     status,
     threads,
+    wait_any_loop,
+    collecting,
+    unread_values,
 )

@@ -6,7 +6,15 @@ from typing import Any
 
 import pytest
 
-from journal import App, InvalidCompactionError, JobCancelledError, JobConflictError, JobNotFoundError, Retry
+from journal import (
+    App,
+    InvalidCompactionError,
+    JobCancelledError,
+    JobConflictError,
+    JobFailedError,
+    JobNotFoundError,
+    Retry,
+)
 from journal._core.jobs.changes import cancelling
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub, raising
@@ -356,3 +364,27 @@ def test_child_that_existed_before_is_compared_again_in_a_replay(site: Site, app
     site.run()
 
     assert status(job) == DIVERGED
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_first_result_or_a_failure_resumes_the_parent_before_its_other_children(app: App, fails: bool) -> None:
+    started: list[int] = []
+
+    @app.handler(permanent=Boom)
+    def child(number: int) -> None:
+        started.append(number)
+        if number == 10:
+            raise Boom
+
+    @app.handler
+    def parent(count: int) -> int:
+        jobs = child.submit_all((str(number), number) for number in range(count))
+        jobs[0].result()
+        if fails:
+            with pytest.raises(JobFailedError):
+                jobs[10].result()
+        return len(started)
+
+    job = parent.submit(40, id="p")
+    app.recover()
+    assert job.result(0) < 20

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable
+from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
@@ -113,13 +114,15 @@ def finished_jobs(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, Row[Jo
 def locate_finished(reader: Reader, topics: Iterable[bytes]) -> dict[bytes, int]:
     """Act like `finished_jobs`, but return only the position of each record, which may hold a large result."""
     jobs = {topic: keys.split_job_key(topic[1:]) for topic in topics if topic.startswith(Topic.JOB)}
-    prefixes = {handler: [keys.status_prefix(status, handler) for status in FINISHED] for handler, _ in jobs.values()}
-    wanted = {
-        prefix + topic[1:9]: topic  # A `job_key` starts with the position of the operation.
-        for topic, (handler, _) in jobs.items()
-        for prefix in prefixes[handler]
-    }
-    return {wanted[key]: position for key, position in locate_all(reader, wanted).items()}
+    prefixes = {name: [keys.status_prefix(status, name) for status in FINISHED] for name in dict(jobs.values())}
+    # A `job_key` starts with the position of the operation.
+    wanted = {prefix + topic[1:9]: topic for topic, (handler, _) in jobs.items() for prefix in prefixes[handler]}
+    # Children are mostly submitted together, so one range for each status has few rows of other jobs.
+    spans = [list(group) for _, group in groupby(sorted(wanted), key=itemgetter(slice(-8)))]
+    limit, found = 2 * len(jobs), {}
+    for span, rows in zip(spans, reader.locate([(span[0], span[-1] + b"\0") for span in spans], limit), strict=True):
+        found.update(rows if len(rows) < limit else locate_all(reader, span))
+    return {wanted[key]: position for key, position in found.items() if key in wanted}
 
 
 def has_changed(reader: Reader, job: bytes, topics: Iterable[bytes], used: Container[int]) -> bool:

@@ -242,6 +242,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
     """Wait until another job has finished, and return it. See `Job.result`."""
     key = encode_key(("result", name.handler, name.op_id))
     call = execution.new_call(open_call, "wait", key, f"{name.handler}/{name.op_id}")
+    is_replayed = call_id(call) in execution.replay.unreached
     yield from execution.reach(open_call, call)
     yield from check_cancelled(execution, open_call, call)
     known = execution.history.record_of(call)
@@ -251,13 +252,17 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
         return target
     if known is None:
         _begin_new(execution, open_call, call)
-    if target is None:
-        (target,) = yield from find([name])
-    topic = topics.job_topic(target.record)
-    if known is None or not known.sources:
-        yield from _record_sources(execution, call, (topic,), [target])
+    topic = known.sources[0] if known and known.sources else b""
+    if is_replayed and topic and target is None and ("watch", topic[1:]) not in execution.history.calls:
+        finished = {}  # `History` has found this child unfinished, and retention keeps it.
+    else:
+        if target is None:
+            (target,) = yield from find([name])
+        topic = topics.job_topic(target.record)
+        if known is None or not known.sources:
+            yield from _record_sources(execution, call, (topic,), [target])
+        finished = {topic: target} if target.record.status in FINISHED else {}
 
-    finished = {topic: target} if target.record.status in FINISHED else {}
     while not finished:
         yield from block(execution, open_call, Wait(reason="job", name=call.name, topics=(topic,)))
         finished = yield Read(partial(topics.finished_jobs, topics=[topic]))
