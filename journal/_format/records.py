@@ -326,7 +326,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         debounced_after: The `operation` of that job. The two fields are the burst's place in every line.
         topics: The things whose change wakes the job. See `Topic`.
         gather: The key of the `wait_all` call, if that is the job's only wait. `topics` then has one of its sources.
-        yields_until: The earliest `ready_at` that the completion of an awaited job gives this one, or 0.
+        yields_for: If an awaited job completes, this one's `ready_at` is at least so many nanoseconds after `at`.
         awaited_limits: The counts of the limits that a delayed call or execution has to take together.
         limited_since: When the job first waited for those limits, or 0.
         counts: The counts of the handler's limits in which the execution holds a slot, under the number `permit`.
@@ -403,7 +403,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     cancellation: Cancellation | None = None
     forces_children: bool = False
     debounced_after: int = 0
-    yields_until: int = 0
+    yields_for: int = 0
 
 
 class CallRecord(Stored, frozen=True, tag=8):

@@ -40,7 +40,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     wait: str | None = None
     topics: tuple[bytes, ...] = ()
     gather: bytes | None = None
-    yields_until: int = 0
+    yields_for: int = 0
     awaited_limits: tuple[bytes, ...] = ()
     limited_since: int = 0
     required_declarations: tuple[str, ...] = ()
@@ -57,7 +57,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 
 _STORED_FIELDS: Final = (
     *("reason", "error", "traceback", "result", "due_at", "effect", "wait", "topics", "gather", "awaited_limits"),
-    *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence", "yields_until"),
+    *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence", "yields_for"),
 )
 """The fields of an `Ending` that are copied to the job's record."""
 FINAL_EVENTS: Final = ("complete", "fail", "cancel")

@@ -71,7 +71,7 @@ MOVES: Final[dict[str, dict[Place, Place]]] = {
 
 _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("due_at", "reason", "error", "traceback", "effect", "wait", "gather", "actor", "note", "worker")),
-    **dict.fromkeys(("owner", "claim", "permit", "ready_at", "ready_after", "assignee", "yields_until"), 0),
+    **dict.fromkeys(("owner", "claim", "permit", "ready_at", "ready_after", "assignee", "yields_for"), 0),
     **dict.fromkeys(("required_declarations", "topics", "counts"), ()),
     "is_isolated": False,
     "divergence": None,
@@ -128,7 +128,9 @@ def notify(row: Row[JobRecord], at: int, *, is_urgent: bool = True) -> Write:
     """Return the write for a job whose topic has changed. Inside `wait_all`, a worker checks the other sources first."""
     if row.record.gather:
         return change(row, "notify", at, topics=())
-    return change(row, "wake", at, ready_at=at if is_urgent else max(at, row.record.yields_until))
+    if is_urgent or not row.record.yields_for:
+        return change(row, "wake", at)
+    return change(row, "wake", at, ready_at=max(at, row.record.at + row.record.yields_for))
 
 
 def erase(row: Row[JobRecord], at: int, **signature: Any) -> Write:

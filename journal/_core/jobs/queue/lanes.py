@@ -88,7 +88,7 @@ class Lane:
         return not self.jobs and not self.has_more
 
     def is_yielding(self, now: int) -> bool:
-        """Return whether the next job should only get a slot that no other job needs. See `JobRecord.yields_until`."""
+        """Return whether the next job should only get a slot that no other job needs. See `JobRecord.yields_for`."""
         return self.kind is LaneKind.RESUMED and any(
             row.record.at <= now < row.record.ready_at for row in islice(self.jobs, 1)
         )

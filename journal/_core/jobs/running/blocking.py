@@ -88,14 +88,14 @@ def _suspend(execution: Execution) -> Suspended:
         due_at=waits[0].due_at,
         topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
         gather=shown.gather if len(waits) == 1 else None,
-        yields_until=_yields_until(execution, waits),
+        yields_for=_yields_for(execution, waits),
         awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
         limited_since=min((wait.limited_since for wait in limited), default=0),
     )
 
 
-def _yields_until(execution: Execution, waits: list[Wait]) -> int:
-    """Return until when other jobs go first, so that a job which collects many results is not replayed for each.
+def _yields_for(execution: Execution, waits: list[Wait]) -> int:
+    """Return for how long other jobs go first, so that a job which collects many results is not replayed for each.
 
     That never delays the first result, which may decide a race, nor a `wait_any` with several sources.
     """
@@ -105,7 +105,7 @@ def _yields_until(execution: Execution, waits: list[Wait]) -> int:
         return 0
     if not any(kind == "wait" for kind, _ in history.results):
         return 0
-    return execution.ctx.now() + min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
+    return min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
 
 
 def _poll(execution: Execution, last_head: int) -> Steps[int]:
