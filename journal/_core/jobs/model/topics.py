@@ -35,7 +35,7 @@ class Inbox:
 
         It reads as many at once as the job has taken, so that a long queue needs few reads.
         """
-        used, count = self.used(), len(self._taken_by) or 1
+        used, count = self.used(), len(set(self._taken_by.values())) or 1
         queued = _locate_values(reader, keys.events_prefix(self._job, name))
         unused = [key for key, position in queued.items() if position not in used]
         for start in range(0, len(unused), count):

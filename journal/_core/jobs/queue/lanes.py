@@ -89,9 +89,8 @@ class Lane:
 
     def is_yielding(self, now: int) -> bool:
         """Return whether the next job should only get a slot that no other job needs. See `JobRecord.yields_for`."""
-        return self.kind is LaneKind.RESUMED and any(
-            row.record.at <= now < row.record.ready_at for row in islice(self.jobs, 1)
-        )
+        first = (row.record for row in islice(self.jobs, 1))
+        return self.kind is LaneKind.RESUMED and any(job.at <= now < job.ready_at for job in first)
 
     def fill(self, rows: list[Row[JobRecord]], share: Share, basis: Basis, *, has_more: bool) -> None:
         """Choose the jobs to try from the first rows of the lane. Shares never override priorities."""

@@ -101,9 +101,8 @@ def _yields_for(execution: Execution, waits: list[Wait]) -> int:
     """
     history = execution.history
     is_collecting = all(wait.reason == "job" and len(wait.topics) == 1 for wait in waits)
-    if len(history.calls) < _YIELD_CALLS_MIN or not is_collecting or execution.job.priority:
-        return 0
-    if not any(kind == "wait" for kind, _ in history.results):
+    has_result = any(kind == "wait" for kind, _ in history.results)
+    if len(history.calls) < _YIELD_CALLS_MIN or not (is_collecting and has_result) or execution.job.priority:
         return 0
     return min(len(history.calls) * _YIELD_NS_PER_CALL, _YIELD_NS_MAX)
 

@@ -116,7 +116,7 @@ class Execution:
         self.uses: Counter[Any] = Counter()
         self.waits: dict[str, OpenCall] = {}
         self.new_waits: set[CallId] = set()
-        self.job_topics: dict[reading.JobName, bytes] = {}
+        self.job_topics: dict[str | reading.JobName, bytes] = {}
         self.patches: dict[str, bool] = {}
         self.last_seen = 0
         self.is_live = False

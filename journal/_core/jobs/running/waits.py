@@ -318,22 +318,18 @@ def _find_sources(
     A wait that is over needs only topics, so it uses those that earlier waits have found.
     """
     deleted = {topic[:-8]: topic for topic in call.sources if topic[:1] == keys.Topic.DELETED_JOB}
-    found: dict[str | JobName, bytes] = {}
-    if call.answer is not None:
-        found.update(execution.job_topics.items())
+    found = {} if call.answer is None else execution.job_topics.copy()
     for source in sources:
         if isinstance(source, str):
             found[source] = topics.event_topic(check_name(source, "source", KEY_BYTES_MAX))
         elif deleted and (topic := deleted.get(topics.deleted_prefix(source.handler, source.op_id))):
             found[source] = topic
-    jobs: list[Row[JobRecord]] = []
     if names := [source for source in sources if source not in found and isinstance(source, JobName)]:
-        looked_up = yield Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
-        if others := [name for name in names if name not in looked_up]:
-            jobs = yield from find(others)
-            looked_up.update(zip(others, (topics.job_topic(row.record) for row in jobs), strict=True))
-        execution.job_topics.update(looked_up)
-        found.update(looked_up)
+        found |= yield Read(partial(_locate_finished_children, execution, names), is_long=len(names) > 1)
+    others = [name for name in names if name not in found]
+    jobs = (yield from find(others)) if others else []
+    found.update(zip(others, (topics.job_topic(row.record) for row in jobs), strict=True))
+    execution.job_topics.update({name: found[name] for name in names})
     return tuple([found[source] for source in sources]), [row for row in jobs if not row.record.is_expired]
 
 
@@ -375,7 +371,7 @@ def _gather(
         else:
             yield from _block(execution, open_call, call, reason, topics=tuple(missing))
 
-    chosen = sorted(ready, key=lambda topic: (ready[topic].position, ready[topic].position or ready[topic].record.at))
+    chosen = sorted(ready, key=lambda topic: (ready[topic].position, getattr(ready[topic].record, "at", 0)))
     if not needs_all:
         del chosen[1:]
     if chosen and not (needs_all and missing):
