@@ -421,7 +421,7 @@ def collecting(new_url: NewUrl, children: int = 60) -> Iterator[Count]:
         child: Any = app.handler(name="child")(lambda number: number)
 
         @app.handler
-        async def parent(style: str) -> list[int]:
+        async def parent(style: str) -> Any:
             runs[style] += 1
             jobs = await child.submit_all_async((f"{style}/{number}", number) for number in range(children))
             if style == "gather":
