@@ -200,7 +200,7 @@ class Services:
 
     def review_schedules(self) -> bool:
         """Check the schedules again that were held back, or that a deployment or the clock may have changed."""
-        self._session.run(self._ticker.review(self._session.app.handlers))
+        self._session.run(unconfirmed(self._ticker.review(self._session.app.handlers)))
         return False
 
     def drain_outbox(self) -> bool:

@@ -72,7 +72,7 @@ def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
 
 def _without_limits(real: Any, permit: Permit) -> Any:
     """Let an effect with limits start under the plain guards of one that has none."""
-    return real(permit) or {keys.pause_key("effect", permit._spec.name): 0}
+    return real(permit) or {keys.pause_key("effect", permit.spec.name): 0}
 
 
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
