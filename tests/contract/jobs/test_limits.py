@@ -587,7 +587,7 @@ def test_job_that_retries_gets_in_line_for_a_limit_behind_earlier_ones(site: Sit
     assert site.done == ["first", "second", "retried"]
 
 
-def test_job_that_was_woken_for_a_limit_keeps_its_place_before_an_older_waiter(site: Site, app: App) -> None:
+def test_older_job_with_two_limits_goes_before_a_younger_one_that_has_not_started(site: Site, app: App) -> None:
     slow, fast = app.limit("slow", rate=(1, 100)), app.limit("fast", rate=(1, 10))
     limits = {"slow": [slow], "both": [slow, fast], "fast": [fast]}
     effects = {name: site.effect(name, limit=limit) for name, limit in limits.items()}
@@ -602,7 +602,7 @@ def test_job_that_was_woken_for_a_limit_keeps_its_place_before_an_older_waiter(s
     site.recover(after=1)
     site.recover(after=100)
 
-    assert site.done == ["slow", "fast", "fast"]
+    assert site.done == ["slow", "fast", "both"]
 
 
 def test_worker_learns_of_a_free_slot_in_a_limit_without_polling(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
