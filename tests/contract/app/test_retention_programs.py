@@ -288,7 +288,7 @@ def test_children_of_a_reused_id_run_even_if_they_ended_later(app: App, clock: M
 
 
 def test_jobs_that_submit_each_other_end_after_one_id_is_forgotten(app: App, clock: ManualClock) -> None:
-    log = []
+    log: list[str] = []
 
     @app.handler
     def visit(page: str) -> None:
