@@ -2,7 +2,10 @@
 
 All parts run until they need a query that has not been sent. Those queries are sent together, and the parts run again.
 They share a `Merge`, so that many of them can change one record. A part that fails, or that depends on an earlier one, is
-left out. It has no result then, and the writer tries it again afterwards.
+left out. It has no result then, and the writer tries it again afterwards. The exception is a refusal such as `Delayed`,
+which is the part's result. A refusal is not checked by the server, so its caller must not rely on it.
+
+The merged write counts as new work. If the server rejects it because the owner is retired, each part is tried alone.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from typing import Any, cast
 
 from journal._storage.postgres.batch import changes_of
 from journal._storage.postgres.decisions import DecisionReader, DependencyError, UnknownResultError
-from journal._store import Conflict, Decision, Merge, Pending, Receipt, SpaceClass, Write
+from journal._store import Conflict, Decision, Merge, Pending, Receipt, Write
 
 
 class _NoPartsError(BaseException):
@@ -46,7 +49,7 @@ class Merger:
 
     def _run_parts(self, reader: DecisionReader, unsent: list[bytes]) -> tuple[Write, list[Pending]]:
         """Run each part once. Return their write, and the parts to leave out."""
-        whole = Write(records=[], rows=[], space_class=SpaceClass.CLEANUP, basis=set())
+        whole = Write(records=[], rows=[], basis=set())
         changed: list[bytes] = []
         merge, part_reader = Merge(reader.for_part([], unsent)), reader.for_part(changed, unsent)
         left_out = []
@@ -83,7 +86,6 @@ class Merger:
         whole.records += write.records
         whole.rows += write.rows
         whole.basis.update(write.basis or ())
-        whole.space_class = min(whole.space_class, write.space_class)
         whole.incarnation = whole.incarnation or write.incarnation
 
     def distribute(self) -> None:

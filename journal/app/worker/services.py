@@ -156,7 +156,7 @@ class Services:
         try:
             head, found = self._session.handle.read(partial(_read_probe, list(ranges.items())), set())
         except CorruptRecordError:
-            self._queue.invalidate()  # So does the survey.
+            self._queue.invalidate()  # The head is unknown, so the survey has to look for itself too.
             raise
         self._queue.note_head(head)
         self._empty.update(start for start, rows in zip(ranges, found, strict=True) if not rows)

@@ -396,7 +396,9 @@ class Queue:
     def claim(
         self, slots: int, endings: Sequence[Write | Decision], *, is_busy: bool, has_suspect: bool
     ) -> Steps[Round]:
-        """Claim up to `slots` jobs. The `endings` of other jobs are applied first, in the same commit.
+        """Claim up to `slots` jobs, and commit the `endings` of other jobs with them.
+
+        The endings come first, but a remote store may reorder them. A limit then looks full until the next survey.
 
         `is_busy` is whether the worker is running any job, so that a cursor can wait for the commit of its result.
         `has_suspect` is whether one of those is a job whose process has died twice.
