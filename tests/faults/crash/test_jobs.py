@@ -171,7 +171,7 @@ def test_deletion_stopped_at_any_commit_runs_nothing_again_before_forget_after(
     for raced, _ in at_each_commit(processes, workspace, partial(expire, day=day), submit_again, is_killed=is_killed):
         jobs = finish(raced, "old")
 
-        new = "abcd" if day == 10 else ""  # A stream's last ID is never forgotten.
+        new = "abcde" if day == 10 else ""
         assert [(job.id, job.status) for job in jobs] == [(order, "completed") for order in new]
         for order in "abcde":
             assert list(map(len, deliveries(raced, order))) == [1 + (order in new)] * 3
