@@ -71,7 +71,7 @@ def test_reads_that_wait_for_a_thread_give_up_together_in_an_outage(
             return await reads
 
     assert {type(error) for error in asyncio.run(main())} == {JournalUnavailableError}
-    assert len(attempts) <= 4
+    assert len(attempts) <= 8  # one for each thread
 
 
 def test_first_calls_of_an_app_share_a_few_threads(tmp_path: Path, threads: set[threading.Thread]) -> None:
