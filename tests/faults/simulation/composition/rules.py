@@ -514,8 +514,11 @@ class Rules:
             work[tick] = "a tick that is due gets a job"
         self._overdue = {name: self._overdue.get(name, now) for name in work}
         for name, since in self._overdue.items():
+            patience = PATIENCE_SECONDS
+            if len(self.limits) > 1 and work[name].endswith("(limit)"):
+                patience += NOTICE_SECONDS  # The room may be set aside for a job that waits for another limit.
             is_excused = now <= max(self._disturbed_at, self.world.stalled_until or -math.inf) + NOTICE_SECONDS
-            self.require(is_excused or now - since <= PATIENCE_SECONDS, work[name], self.jobs.get(name, name))
+            self.require(is_excused or now - since <= patience, work[name], self.jobs.get(name, name))
         return bool(work)
 
     def next_moment(self) -> float:
