@@ -63,6 +63,7 @@ SAME_ON_BOTH_STORES = (
     "jobs/test_advice.py",
     "jobs/test_deployments.py",
     "jobs/test_failures.py",
+    "jobs/test_schedules.py",
     "jobs/test_time_limits.py",
     "log/test_snapshot_internals.py",
     "log/test_state.py",
