@@ -158,6 +158,8 @@ class Expiry:
         return [row for row in free if not self._is_needed_by_descendants(row.record)]
 
     def _is_needed_by_descendants(self, job: JobRecord) -> bool:
+        if job.operation == self._scope.reused:  # Keeping it would skip the work that is being submitted.
+            return False
         if not self._deletion.keys(keys.CHILDREN + key_of(job)):
             return False
         return needed.is_needed_by_descendants(self._deletion.reader, job, self._scope.descendants_max)

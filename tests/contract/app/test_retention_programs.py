@@ -341,3 +341,32 @@ def test_result_of_a_nested_call_is_kept_while_its_job_may_run_the_outer_one_aga
     assert (job.result(0), log) == ("cus_1", ["ann"])
     fast_forward(app, clock, until=2 * WEEK)
     assert list(app.journal.effects()) == []
+
+
+def test_child_of_a_reused_id_runs_again_while_its_own_old_child_is_unfinished(app: App, clock: ManualClock) -> None:
+    log = []
+
+    @app.handler
+    def follow_up(user: str) -> None:
+        app.wait_for("reply")
+
+    @app.handler
+    def mail(user: str) -> None:
+        log.append(user)
+        follow_up.submit(user, id=user)
+
+    @app.handler
+    def remind(user: str) -> None:
+        mail.submit(user, id=user)
+
+    @app.handler
+    def campaign(user: str) -> None:
+        remind.submit(user, id=user)
+
+    first = campaign.submit("ann", id="spring")
+    fast_forward(app, clock, until=2 * WEEK)
+    campaign.submit("ann", id="autumn")
+    app.recover()
+    assert log == ["ann", "ann"]
+    assert first.cancel(children=True)
+    assert follow_up.job("ann").info().status == "cancelled"
