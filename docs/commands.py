@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+from collections.abc import Iterator
 from typing import Any
 
 import typer.main
@@ -9,9 +10,20 @@ import typer.main
 from journal.cli.app import app
 
 PAGE = pathlib.Path(__file__).parent / "reference" / "cli.md"
-COMMANDS: dict[str, Any] = typer.main.get_command(app).commands
 _END = "<!-- end help -->"
 _GENERATED = re.compile(rf"^## `journal ([\w -]+)`\n.*?{_END}", re.DOTALL | re.MULTILINE)
+
+
+def walk(group: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the full name and the parser of each command that is not a group."""
+    for name, command in group.commands.items():
+        if hasattr(command, "commands"):
+            yield from walk(command, f"{prefix}{name} ")
+        else:
+            yield prefix + name, command
+
+
+COMMANDS = dict(walk(typer.main.get_command(app)))
 
 
 def renew(text: str) -> str:
@@ -27,7 +39,7 @@ def render(name: str) -> str:
     items = [
         f"- `{syntax(parameter)}`: {describe(parameter)}"
         for parameter in command.params
-        if parameter.name != "as_json" and (parameter.name != "path" or name == "restore")
+        if parameter.name != "as_json" and (parameter.name != "path" or name == "store restore")
     ]
     return "\n\n".join(filter(None, [f"## `journal {name}`", f"`{usage}`", command.help, "\n".join(items), _END]))
 

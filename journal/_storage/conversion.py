@@ -49,7 +49,7 @@ CHECKED_TABLES: Final = (_store.CURSORS, _store.HANDLERS, _store.OUTBOX)
 _HANDLER_CURSOR: Final = _store.CURSORS + b"handler:"
 _ADVICE: Final = (
     "with version 0.3, stop submitting, run a worker until `journal jobs` lists only completed and cancelled jobs and the "
-    "outbox is empty, and retry or cancel those that do not finish; then run `journal migrate`. "
+    "outbox is empty, and retry or cancel those that do not finish; then run `journal store migrate`. "
     "If this is a backup, first restore it with version 0.3"
 )
 

@@ -141,7 +141,7 @@ def check_usable(location: str, mark: MoveRow | None) -> None:
 def check_complete(location: str, mark: MoveRow | None) -> None:
     """Raise `JournalUnavailableError` if `mark` shows that a journal is an incomplete copy."""
     if mark is not None and mark.state == "incoming":
-        advice = "wait for `journal move` or `journal restore`, or run it again"
+        advice = "wait for `journal store move` or `journal store restore`, or run it again"
         raise JournalUnavailableError(location, "it is an incomplete copy", advice=advice)
 
 

@@ -47,7 +47,7 @@ Position = Annotated[
 LogFile = Annotated[
     Path | None,
     typer.Option(
-        "--log", metavar="FILE", readable=False, help="Append the log events to this file, for `journal audit`."
+        "--log", metavar="FILE", readable=False, help="Append the log events to this file, for `journal audit logs`."
     ),
 ]
 

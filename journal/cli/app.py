@@ -7,11 +7,10 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from journal._runtime.handle import is_postgres_url
-from journal.cli import jobs as job_commands, postgres
-from journal.cli.audit import audit
+from journal.cli import audit, jobs as job_commands, postgres
 from journal.cli.backup import backup, confirm_restored, restore
 from journal.cli.common import fail
 from journal.cli.compact import compact
@@ -21,7 +20,7 @@ from journal.cli.log import log
 from journal.cli.migrate import migrate
 from journal.cli.move import move
 from journal.cli.resolve import resolve
-from journal.cli.schedules import run_schedule, schedules
+from journal.cli.schedules import run_schedule
 from journal.cli.show import show
 from journal.cli.stats import stats
 from journal.cli.status import status
@@ -36,23 +35,38 @@ _UsageError: Final[Any] = typer.BadParameter.__base__
 """The base class of parser errors, which Typer does not export."""
 
 
-class _Command(TyperCommand):
+class _PlainFlags:
+    def format_help(self: Any, ctx: Any, formatter: Any) -> None:
+        """Omit the type of flags, including Typer's own, because `<bool>` suggests that they take a value."""
+        for parameter in self.get_params(ctx):
+            if isinstance(parameter, TyperOption) and parameter.is_flag:
+                parameter.metavar = ""
+        super().format_help(ctx, formatter)  # type: ignore[misc]  # the other base class has it
+
+
+class _Command(_PlainFlags, TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Use `JOURNAL_URL` if the arguments do not start with a journal."""
         if (default := os.environ.get("JOURNAL_URL")) and self.params[0].name == "path":
-            parsed = self.make_parser(ctx).parse_args(list(args))[0]
-            first = str(parsed.get("path"))
-            has_location = is_postgres_url(first) or os.access(Path(first, "data.mdb"), os.F_OK)
-            if not has_location and not isinstance(parsed.get("target"), str):  # An app has its own.
+            first = str(self.make_parser(ctx).parse_args(list(args))[0].get("path"))
+            if not is_postgres_url(first) and not os.access(Path(first, "data.mdb"), os.F_OK):
                 args = [default, *args]
         return super().parse_args(ctx, args)
 
 
-class _Commands(TyperGroup):
+class _Group(_PlainFlags, TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Find a command whose name has one word or two."""
         if (name := " ".join(args[:2])) in self.commands:
             args = [name, *args[2:]]
+        return super().resolve_command(ctx, args)
+
+
+class _Root(_Group):
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Name the replacement of a command of version 0.3."""
+        if args[0] in _MOVED and not ctx.resilient_parsing:  # Shell completion must not fail.
+            fail(f"`journal {args[0]}` has moved; use {_MOVED[args[0]]}")
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
@@ -60,12 +74,16 @@ class _Commands(TyperGroup):
         try:
             return super().invoke(ctx)
         except _UsageError as error:
-            fail(error.format_message())
+            message = error.format_message()
+            if error.ctx and error.ctx.parent and isinstance(group := error.ctx.command, _Group):
+                names = ", ".join(name for name, command in group.commands.items() if not command.hidden)
+                message = f"{message.rstrip('.')}; follow `journal {group.name}` with one of: {names}"
+            fail(message)
 
 
 # Markdown mode rewraps docstrings to the terminal width. A suggestion could name a destructive command.
 app = typer.Typer(
-    cls=_Commands,
+    cls=_Root,
     no_args_is_help=True,
     pretty_exceptions_show_locals=False,
     rich_markup_mode="markdown",
@@ -92,44 +110,56 @@ def journal(
     """
 
 
-_COMMANDS: dict[str, dict[str, Callable[..., None]]] = {
-    "Every day": {
-        "status": status,
-        "jobs": job_commands.jobs,
-        "show": show,
+def _add(group: typer.Typer, panel: str | None, commands: dict[str, Callable[..., None]]) -> None:
+    """Add commands to a panel of the help. A command of two words is listed only in the help of its first word."""
+    for name, command in commands.items():
+        group.command(name, cls=_Command, rich_help_panel=panel, hidden=" " in name)(command)
+
+
+_add(app, "Look", {"status": status, "jobs": job_commands.jobs, "show": show, "effects": effects, "ui": ui})
+_add(
+    app,
+    "Act",
+    {
         "retry": job_commands.retry,
-        "cancel": job_commands.cancel,
         "resolve": resolve,
+        "cancel": job_commands.cancel,
+        "deliver": job_commands.deliver,
         "pause": job_commands.pause,
         "resume": job_commands.resume,
-        "ui": ui,
+        "effects acknowledge": acknowledge,
+        "jobs run-schedule": run_schedule,
     },
-    "Run": {"worker": worker, "check": check, "schedules": schedules, "deliver": job_commands.deliver, "demo": demo},
-    "Inspect": {"effects": effects, "audit": audit, "verify": verify, "log": log, "stats": stats},
-    "Maintain": {
-        "backup": backup,
-        "restore": restore,
-        "confirm-restored": confirm_restored,
-        "migrate": migrate,
-        "move": move,
-        "retire": job_commands.retire,
-        "erase": job_commands.erase,
-        "compact": compact,
-        "vacuum": vacuum,
-    },
-    "PostgreSQL": {"outbox": postgres.outbox, "owners": postgres.owners},
-}
-for panel, commands in _COMMANDS.items():
-    for name, command in commands.items():
-        app.command(name, cls=_Command, rich_help_panel=panel)(command)
+)
+_add(app, "Run and deploy", {"worker": worker, "check": check, "retire": job_commands.retire, "demo": demo})
+_add(app, "Maintain", {"log": log, "erase": job_commands.erase})
 
-_SUBCOMMANDS: dict[str, Callable[..., None]] = {
-    "effects acknowledge": acknowledge,
-    "schedules run": run_schedule,
-    "outbox retry": postgres.retry_refused,
-    "outbox discard": postgres.discard_refused,
-    "owners retire": postgres.retire_owner,
+_audit = typer.Typer(
+    cls=_Group, suggest_commands=False, help="Compare the journal with the providers' records, or with logs."
+)
+_add(_audit, None, {"providers": audit.providers, "logs": audit.logs})
+app.add_typer(_audit, name="audit", rich_help_panel="Maintain")
+
+_store = typer.Typer(
+    cls=_Group, suggest_commands=False, help="Back up, restore, upgrade, move, check and shrink the journal's storage."
+)
+_add(_store, "Back up", {"backup": backup, "restore": restore, "confirm-restored": confirm_restored})
+_add(_store, "Upgrade and move", {"migrate": migrate, "move": move})
+_add(_store, "Check and shrink", {"verify": verify, "stats": stats, "compact": compact, "vacuum": vacuum})
+_add(
+    _store,
+    "PostgreSQL",
+    {
+        "owners": postgres.owners,
+        "owners retire": postgres.retire_owner,
+        "outbox": postgres.outbox,
+        "outbox retry": postgres.retry_refused,
+        "outbox discard": postgres.discard_refused,
+    },
+)
+app.add_typer(_store, name="store", rich_help_panel="Maintain")
+
+_MOVED: Final = {
+    **{command.name: f"`journal store {command.name}`" for command in _store.registered_commands},
+    "schedules": "`journal status` to list them, and `journal jobs run-schedule` to run one now",
 }
-"""The help of their parents lists these."""
-for name, command in _SUBCOMMANDS.items():
-    app.command(name, cls=_Command, hidden=True)(command)

@@ -26,7 +26,7 @@ from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS,
 from journal._support.redaction import error_text
 from journal.cli import common
 from journal.cli.progress import ProgressCallback, progress
-from journal.cli.worker import import_app
+from journal.cli.worker import AppName, import_app
 
 EVENTS: Final = {
     "operation": "operation_committed",
@@ -98,49 +98,27 @@ class Discrepancy(msgspec.Struct, frozen=True):
         return f"{where}position {self.position}: {self.problem}"
 
 
-def audit(
-    path: common.JournalPath = None,
-    logs: Annotated[
-        list[Path] | None,
-        typer.Argument(
-            metavar="[LOG...]",
-            exists=True,
-            dir_okay=False,
-            help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
-        ),
-    ] = None,
+def providers(
+    target: AppName,
     *,
-    target: Annotated[
-        str | None, typer.Option("--app", metavar="MODULE:APP", help="Ask the providers of this App's effects.")
-    ] = None,
     since: Annotated[
-        str | None,
-        typer.Option("--since", metavar="TIME", help="With `--app`: such as `2027-01-31T02:00` (UTC), or `24h` ago."),
-    ] = None,
+        str,
+        typer.Option(
+            "--since", metavar="TIME", help="The start of the period: `2027-01-31T02:00` (UTC), or `24h` ago."
+        ),
+    ],
     until: Annotated[
         str | None, typer.Option("--until", metavar="TIME", help="The end of the period. Defaults to now.")
     ] = None,
     as_json: common.AsJson = False,
 ) -> None:
-    """Compare the journal with the providers' records, or with logs.
+    """Ask the providers what they have done, to find lost and duplicated effects.
 
-    With `--app` and `--since`, each `@effect.audit` function lists what its provider has done. The command reports
-    effects that are missing there, duplicated, unknown to the journal, or found although they are uncertain or failed.
-
-    With `PATH` and log files, every log line must match its journal record. Every record between the first and the
-    last line must have a log line. If the logs have no info events, only warnings are required.
+    Each `@effect.audit` function lists its provider's records. The command reports effects that are missing there,
+    duplicated, unknown to the journal, or found although they are uncertain or failed.
 
     Exits with 1 if there are differences.
     """
-    if target is not None and since is not None and path is None:
-        _audit_providers(target, since, until, as_json)
-    elif logs and (target, since, until) == (None, None, None):
-        _audit_logs(path, logs, as_json)
-    else:
-        common.fail("missing or conflicting arguments; pass either --app with --since, or PATH with log files")
-
-
-def _audit_providers(target: str, since: str, until: str | None, as_json: bool) -> None:
     period = _parse_time(since, "--since"), None if until is None else _parse_time(until, "--until")
     app = import_app(target)
     with common.handle_errors(), progress("comparing", hidden=as_json):
@@ -172,11 +150,30 @@ def _parse_time(text: str, option: str) -> datetime | float:
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
-def _audit_logs(path: Path | str, logs: list[Path], as_json: bool) -> None:
+def logs(
+    path: common.JournalPath,
+    files: Annotated[
+        list[Path],
+        typer.Argument(
+            metavar="LOG...",
+            exists=True,
+            dir_okay=False,
+            help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
+        ),
+    ],
+    as_json: common.AsJson = False,
+) -> None:
+    """Check that your service's log files match the journal's records.
+
+    Every log line must match its record. Every record between the first and the last line must have a log line. If the
+    logs have no info events, only warnings are required.
+
+    Exits with 1 if there are differences.
+    """
     with common.open_journal(path) as j:
         lines, has_unparsed_lines = defaultdict(list), False
         with progress("reading logs", hidden=as_json):
-            for line in _read_logs(logs, j.journal_id):
+            for line in _read_logs(files, j.journal_id):
                 if line is None:
                     has_unparsed_lines = True
                 else:

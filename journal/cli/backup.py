@@ -1,4 +1,4 @@
-"""`journal backup`, `restore` and `confirm-restored`."""
+"""`journal store backup`, `restore` and `confirm-restored`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def restore(
     """Restore a journal from a backup.
 
     The restored journal does not know which effects happened after the backup. Until you run
-    `journal confirm-restored`, it therefore only looks up an effect of which it has no record, and does not run it.
+    `journal store confirm-restored`, it therefore only looks up an effect of which it has no record, and does not run it.
     """
     if mark == (path is not None):
         common.fail("a restore needs two locations; pass BACKUP and PATH, or --mark and one URL")

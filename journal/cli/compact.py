@@ -1,4 +1,4 @@
-"""`journal compact`."""
+"""`journal store compact`."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def _explain(error: InvalidCompactionError, j: Journal, through: int) -> str:
         key = shlex.quote(common.format_key(error.key))
         return f"effect {key} is unfinished; recover or resolve it, or pass --past-effect {key}"
     if error.stream not in j.streams():
-        return "no such stream; list streams with `journal stats --streams`"
+        return "no such stream; list streams with `journal store stats --streams`"
     if not 1 <= through <= j.head():
         return f"--through must be between 1 and {j.head()}, not {through}"
     return "no snapshot preserves its state; compact from the service that has the reducer, or pass --past-state"

@@ -61,7 +61,10 @@ def jobs(
     limit: Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Print at most N jobs.")] = 50,
     as_json: common.AsJson = False,
 ) -> None:
-    """List or search jobs, most recently submitted first."""
+    """List or search jobs, most recently submitted first.
+
+    To start a job of a schedule now, use `journal jobs run-schedule`.
+    """
     with common.open_journal(path) as j:
         admin = Admin(j)
         filters = _filters(
@@ -383,7 +386,7 @@ def erase(
     """Permanently remove the content of a finished job, a stream or an effect.
 
     Use it to delete personal data. A stream is all values that were submitted or appended under one name. IDs and keys
-    remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal vacuum` afterwards to remove the
+    remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal store vacuum` afterwards to remove the
     old bytes from the disk.
     """
     targets = [target for target in (job_id, stream, effect) if target is not None]
@@ -400,7 +403,7 @@ def erase(
             count = admin.erase(
                 handler, common.parse_name(targets[0]), actor=actor, reason=reason, expected_position=position
             )
-    common.print_report(f"records erased: {count:,}; now run `journal vacuum`", as_json, erased=count)
+    common.print_report(f"records erased: {count:,}; now run `journal store vacuum`", as_json, erased=count)
 
 
 def _find(admin: Admin, job_id: str, handler: str | None, hint: str = "") -> JobInfo:

@@ -1,4 +1,4 @@
-"""`journal migrate`."""
+"""`journal store migrate`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`journal move`."""
+"""`journal store move`."""
 
 from __future__ import annotations
 

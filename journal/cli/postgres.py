@@ -13,15 +13,19 @@ from journal._runtime.handle import is_postgres_url
 from journal.cli import common
 
 _Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL URL.")]
-_EntryIds = Annotated[list[int], typer.Argument(metavar="ID...", help="IDs from `journal outbox`.", show_default=False)]
+_EntryIds = Annotated[
+    list[int], typer.Argument(metavar="ID...", help="IDs from `journal store outbox`.", show_default=False)
+]
 
 
 def mark_restored(path: _Url, as_json: common.AsJson = False) -> None:
-    """Run `journal restore --mark`."""
+    """Run `journal store restore --mark`."""
     with _open_store(path, readonly=False) as store:
         store.mark_restored()
     common.print_report(
-        f"marked {path} as restored; new effects are held until `journal confirm-restored`", as_json, path=str(path)
+        f"marked {path} as restored; new effects are held until `journal store confirm-restored`",
+        as_json,
+        path=str(path),
     )
 
 
@@ -34,7 +38,7 @@ def owners(
 
     Each is called an owner, and a process that opens the journal twice is listed twice. An owner is alive while it
     sends heartbeats. A silent owner sends none, but may still be running. If you know that it has stopped, run
-    `journal owners retire`.
+    `journal store owners retire`.
     """
     with _open_store(path) as store:
         found = [owner for owner in store.list_owners() if include_ended or owner.status != "ended"]
@@ -44,18 +48,20 @@ def owners(
 
 def retire_owner(
     path: _Url,
-    owner: Annotated[str, typer.Argument(metavar="OWNER", help="An ID from `journal owners`.", show_default=False)],
+    owner: Annotated[
+        str, typer.Argument(metavar="OWNER", help="An ID from `journal store owners`.", show_default=False)
+    ],
     as_json: common.AsJson = False,
 ) -> None:
     """Declare that a process that no longer responds has stopped, so that its unsent effects can run again.
 
-    `journal owners` lists the processes with their IDs. First make sure that the process has really ended. Otherwise an
+    `journal store owners` lists the processes with their IDs. First make sure that the process has really ended. Otherwise an
     effect can happen twice.
     """
     with _open_store(path, readonly=False) as store:
         found = {f"{one.owner:016x}": one for one in store.list_owners()}.get(owner)
         if found is None:
-            common.fail(f"no owner has the ID {owner}; list them with `journal owners`")
+            common.fail(f"no owner has the ID {owner}; list them with `journal store owners`")
         if found.status == "alive":
             common.fail(
                 f"owner {owner} is alive; stop process {found.pid} on {found.host}, and wait until it is silent"
@@ -68,8 +74,8 @@ def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """List the jobs and events that have not reached the journal yet.
 
     If you submit a job in your own transaction, it waits in a table called the outbox until a worker moves it into the
-    journal or refuses it. Exits with 1 if any were refused. Pass their IDs to `journal outbox retry` or
-    `journal outbox discard`.
+    journal or refuses it. Exits with 1 if any were refused. Pass their IDs to `journal store outbox retry` or
+    `journal store outbox discard`.
     """
     with common.open_journal(path) as j:
         entries = j.outbox()
@@ -81,7 +87,7 @@ def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
 def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
     """Try again to store jobs or events that the journal refused, after you have fixed the cause.
 
-    `journal outbox` lists them with their IDs. The application then checks them again.
+    `journal store outbox` lists them with their IDs. The application then checks them again.
     """
     _resolve_refused(path, ids, as_json, retry=True)
 
@@ -89,7 +95,7 @@ def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJs
 def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
     """Delete jobs or events that the journal refused, if you do not want to retry them.
 
-    `journal outbox` lists them with their IDs.
+    `journal store outbox` lists them with their IDs.
     """
     _resolve_refused(path, ids, as_json, retry=False)
 
@@ -97,7 +103,7 @@ def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.As
 def _resolve_refused(path: common.JournalPath, ids: list[int], as_json: bool, *, retry: bool) -> None:
     with common.open_journal(path, readonly=False) as j:
         if unknown := set(ids) - {entry.id for entry in j.outbox() if entry.reason}:
-            common.fail(f"no refused entry has the ID {min(unknown)}; list them with `journal outbox`")
+            common.fail(f"no refused entry has the ID {min(unknown)}; list them with `journal store outbox`")
         for entry_id in filter(j.retry_refused if retry else j.discard_refused, ids):
             common.print_report(
                 f"entry {entry_id} {'is waiting again' if retry else 'was deleted'}", as_json, id=entry_id

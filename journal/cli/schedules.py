@@ -1,4 +1,4 @@
-"""`journal schedules`."""
+"""The table of schedules in `journal status`, and `journal jobs run-schedule`."""
 
 from __future__ import annotations
 
@@ -11,21 +11,6 @@ from journal.admin import Admin, ScheduleStatus
 from journal.cli import actions, common
 
 _LAST_JOBS: Final = 3
-
-
-def schedules(path: common.JournalPath, as_json: common.AsJson = False) -> None:
-    """List the schedules, with their next times and last jobs.
-
-    To run one now, use `journal schedules run`.
-    """
-    with common.open_journal(path) as j:
-        admin = Admin(j)
-        found = admin.status().schedules
-        if not as_json:
-            print_schedules(admin, found)
-            return
-        for each in found:
-            common.print_json(vars(each) | {"jobs": admin.jobs(handler=each.name, limit=_LAST_JOBS).jobs})
 
 
 def print_schedules(admin: Admin, found: list[ScheduleStatus]) -> None:

@@ -1,4 +1,4 @@
-"""`journal stats`."""
+"""`journal store stats`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def stats(
 
 
 def streams(path: JournalPath, as_json: AsJson = False) -> None:
-    """Run `journal stats --streams`."""
+    """Run `journal store stats --streams`."""
     with open_journal(path) as j:
         rows = [(name, j.epoch(name), int(j.floor(name))) for name in j.streams()]
         if as_json:

@@ -70,7 +70,7 @@ def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
         print()
         columns_of_limits = ("limit", "bounds", "running", "waiting", "state")
         _print_list([_limit_row(each) for each in limits], columns_of_limits, limit)
-    if schedules := [each for each in current.schedules if each.is_late or limit is None]:
+    if schedules := sorted(current.schedules, key=lambda each: not each.is_late):
         print()
         print_schedules(admin, schedules[:limit])
         _print_omitted(len(schedules), limit)
@@ -90,7 +90,7 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
         yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."
     if current.restore:
         yield from describe_restore(current.restore)
-        yield "Confirm it with `journal confirm-restored`."
+        yield "Confirm it with `journal store confirm-restored`."
     if current.abandoned:
         yield f"Abandoned jobs: {current.abandoned:,} (their worker has died). Start `journal worker` or call recover()."
     served = {name for worker in current.workers for name in worker.handlers}

@@ -1,4 +1,4 @@
-"""`journal vacuum`."""
+"""`journal store vacuum`."""
 
 from journal.cli.common import AsJson, JournalPath, open_journal, print_report
 

@@ -1,4 +1,4 @@
-"""`journal verify`."""
+"""`journal store verify`."""
 
 from __future__ import annotations
 

@@ -24,11 +24,11 @@ from journal.cli.common import (
 )
 from journal.cli.progress import counted_progress
 
-_Target = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
+AppName = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
 
 
 def worker(
-    target: _Target,
+    target: AppName,
     *,
     handlers: Annotated[
         list[str] | None,
@@ -37,7 +37,9 @@ def worker(
     concurrency: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="Run N jobs at once, instead of the app's number.")
     ] = None,
-    shutdown_timeout: Annotated[float, typer.Option(min=0, help="Seconds to wait for running effects on exit.")] = 30,
+    shutdown_timeout: Annotated[
+        float, typer.Option(min=0, metavar="SECONDS", help="How long to wait for running effects on exit.")
+    ] = 30,
     as_json: AsJson = False,
 ) -> None:
     """Run an application's jobs until SIGINT or SIGTERM.
@@ -62,7 +64,7 @@ def worker(
         wait_for_signal()
 
 
-def check(target: _Target, as_json: AsJson = False) -> None:
+def check(target: AppName, as_json: AsJson = False) -> None:
     """Replay the unfinished jobs against new code, before you deploy it.
 
     No effect, step or lookup runs, and nothing is written. Exits with 1 if a job would be parked or would raise, or if

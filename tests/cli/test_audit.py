@@ -52,9 +52,9 @@ def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> 
         mailer.run(name, f"mail:{name}")
     mailer.app.close()
 
-    assert run("audit", path, log).exit_code == 0
+    assert run("audit", "logs", path, log).exit_code == 0
     assert {"pruned", "tombstones"} <= {line.get("kind") for line in run_json("log", path)}
-    for command in (["log"], ["status"], ["jobs"], ["verify"]):
+    for command in (["log"], ["status"], ["jobs"], ["store", "verify"]):
         assert run(*command, path).exit_code == 0
 
 
@@ -65,7 +65,7 @@ def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
     with gzip.open(f"{log}.1.gz", "wt") as rotated:
         rotated.writelines(lines[:4])
 
-    result = run("audit", path, log, f"{log}.1.gz")
+    result = run("audit", "logs", path, log, f"{log}.1.gz")
 
     assert (result.exit_code, result.stdout) == (0, f"no differences found (lines checked: {len(lines)})\n")
 
@@ -83,7 +83,7 @@ def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
         j.effect("mail-7", run=send, reconcile=lambda signal: None)
 
     assert "effect_overtaken" in log.read_text()
-    assert run("audit", tmp_path / "journal", log).exit_code == 0
+    assert run("audit", "logs", tmp_path / "journal", log).exit_code == 0
 
 
 def test_missing_wrong_and_extra_lines_are_reported(logged: tuple[Path, Path]) -> None:
@@ -95,7 +95,7 @@ def test_missing_wrong_and_extra_lines_are_reported(logged: tuple[Path, Path]) -
     lines.append(lines[-1].replace('"position": 10', '"position": 99'))
     log.write_text("".join(lines[:lost] + lines[lost + 1 :]))
 
-    found = run_json("audit", path, log)
+    found = run_json("audit", "logs", path, log)
 
     assert [(discrepancy["position"], discrepancy["line"]) for discrepancy in found] == [
         (3, None),
@@ -115,7 +115,7 @@ def test_resolve_appends_a_line_that_audit_accepts(logged: tuple[Path, Path], ou
     with journal.open(path, logger=json_logger(log)) as j:
         j.run_effect("mail-8", lambda: "message-8")
 
-    alone, both = run("audit", path, log), run("audit", path, log, decisions)
+    alone, both = run("audit", "logs", path, log), run("audit", "logs", path, log, decisions)
 
     assert resolved.exit_code == 0
     assert (alone.exit_code, both.exit_code) == (1, 0), both.output
@@ -148,7 +148,7 @@ def test_log_format_is_read_or_explained(tmp_path: Path, form: str, message: str
     with journal.open(tmp_path / "journal", logger=logger) as j:
         j.append("orders", 1, op_id="1")
 
-    result = run("audit", tmp_path / "journal", tmp_path / "log")
+    result = run("audit", "logs", tmp_path / "journal", tmp_path / "log")
 
     assert (result.exit_code, result.stdout) == (
         (2, "") if message else (0, "no differences found (lines checked: 1)\n")
@@ -196,7 +196,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
     }
     not_written = {"effect_reported_late", "tombstones_recorded"}
     assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
-    assert run("audit", path, log).exit_code == 0
+    assert run("audit", "logs", path, log).exit_code == 0
 
     undetected = []
     for index, line in record_lines.items():
@@ -205,7 +205,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
             log.write_text(
                 "".join(json.dumps(changed if at == index else line) + "\n" for at, line in enumerate(lines))
             )
-            if run("audit", path, log).exit_code == 0:
+            if run("audit", "logs", path, log).exit_code == 0:
                 undetected.append((line["event"], name))
 
     assert undetected == []
@@ -224,7 +224,9 @@ def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
 
     for removed in lines[1:-1]:
         log.write_text("".join(line for line in lines if line != removed))
-        assert [found["position"] for found in run_json("audit", path, log)] == [json.loads(removed)["position"]]
+        assert [found["position"] for found in run_json("audit", "logs", path, log)] == [
+            json.loads(removed)["position"]
+        ]
 
 
 @pytest.fixture
@@ -251,22 +253,22 @@ def test_edited_line_of_an_operation_is_reported(orders: tuple[Path, Path], edit
     first, second, third = log.read_text().splitlines(keepends=True)
     log.write_text(first + edit(second) + third)
 
-    assert [(found["position"], found["problem"]) for found in run_json("audit", path, log)] == [(2, problem)]
+    assert [(found["position"], found["problem"]) for found in run_json("audit", "logs", path, log)] == [(2, problem)]
 
 
 def test_log_without_its_first_line_is_reported_as_partial(orders: tuple[Path, Path]) -> None:
     path, log = orders
-    assert run("audit", path, log).stderr == ""
+    assert run("audit", "logs", path, log).stderr == ""
     log.write_text(log.read_text().partition("\n")[2])
 
-    assert "cover only positions 2 to 3 of 3" in run("audit", path, log).stderr
+    assert "cover only positions 2 to 3 of 3" in run("audit", "logs", path, log).stderr
 
 
 @pytest.mark.parametrize("depth", [500, 990, 3_000])
 def test_deeply_nested_line_is_ignored(path: Path, tmp_path: Path, depth: int) -> None:
     (tmp_path / "log").write_text('{"a":' + "[" * depth + "]" * depth + "}\n" + log_line(path, 3))
 
-    assert run("audit", path, tmp_path / "log").stdout == "no differences found (lines checked: 1)\n"
+    assert run("audit", "logs", path, tmp_path / "log").stdout == "no differences found (lines checked: 1)\n"
 
 
 @pytest.mark.parametrize("fault", ["truncated", "corrupt", "header only"])
@@ -281,7 +283,7 @@ def test_unreadable_log_is_an_error(path: Path, tmp_path: Path, fault: str) -> N
     (tmp_path / "log.1.gz").write_bytes(contents[fault])
     (tmp_path / "log").write_text(log_line(path, 99))
 
-    result = run("audit", path, tmp_path / "log", tmp_path / "log.1.gz")
+    result = run("audit", "logs", path, tmp_path / "log", tmp_path / "log.1.gz")
 
     assert (result.exit_code, result.stdout) == (2, "")
     assert f"cannot read {tmp_path / 'log.1.gz'}" in result.stderr
@@ -291,17 +293,17 @@ def test_unreadable_log_is_an_error(path: Path, tmp_path: Path, fault: str) -> N
 def test_position_outside_the_journal_is_reported(path: Path, tmp_path: Path) -> None:
     (tmp_path / "log").write_text("".join(log_line(path, position) for position in (-7, 0, 3, 99)))
 
-    found = run_json("audit", path, tmp_path / "log")
+    found = run_json("audit", "logs", path, tmp_path / "log")
 
     assert [discrepancy["position"] for discrepancy in found if discrepancy["line"]] == [-7, 0, 99]
 
 
 def test_warning_level_log_needs_no_info_events(path: Path, tmp_path: Path) -> None:
-    (head,) = run_json("stats", path)[:1]
+    (head,) = run_json("store", "stats", path)[:1]
     line = {"event": "effect_unresolved", "journal_id": head["journal_id"], "position": 6, "attempt": 1}
     uncertain = {"event": "effect_uncertain", "journal_id": head["journal_id"], "position": 9, "attempt": 1}
     (tmp_path / "log").write_text(f"{json.dumps(line)}\n{json.dumps(uncertain)}\n")
 
-    found = run_json("audit", path, tmp_path / "log")
+    found = run_json("audit", "logs", path, tmp_path / "log")
 
     assert [(discrepancy["position"], discrepancy["line"]) for discrepancy in found] == [(8, None)]

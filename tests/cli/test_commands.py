@@ -55,7 +55,7 @@ def test_streams_reports_corruption(path: Path) -> None:
     with lmdb.open(str(path), lib_version=0) as environment, environment.begin(write=True) as txn:
         txn.put(EPOCHS + b"orders", b"corrupt")
 
-    found = run("stats", path, "--streams")
+    found = run("store", "stats", path, "--streams")
 
     assert found.exit_code == 2
     assert found.stderr.startswith("journal: ")
@@ -83,7 +83,7 @@ def test_effects_truncates_long_keys_only_in_the_table(tmp_path: Path) -> None:
 
     lines = [
         line
-        for command in ("effects", "stats --streams")
+        for command in ("effects", "store stats --streams")
         for line in run(*command.split(), tmp_path / "journal").stdout.splitlines()
     ]
 
@@ -189,11 +189,11 @@ def test_printed_stream_name_is_a_valid_argument(tmp_path: Path, name: str) -> N
     with journal.open(tmp_path / "journal") as j:
         j.append(name, 1, op_id="1")
         j.save_cursor(name, 0)
-    printed = run("stats", tmp_path / "journal", "--streams").stdout.splitlines()[1].split()[0]
+    printed = run("store", "stats", tmp_path / "journal", "--streams").stdout.splitlines()[1].split()[0]
 
-    rejected = run("compact", tmp_path / "journal", printed, "--through", 1).stderr
+    rejected = run("store", "compact", tmp_path / "journal", printed, "--through", 1).stderr
     option = shlex.split(f"--past-{rejected.partition('--past-')[2]}")
-    result = run_json("compact", tmp_path / "journal", json.dumps(name), "--through", 1, *option)
+    result = run_json("store", "compact", tmp_path / "journal", json.dumps(name), "--through", 1, *option)
 
     assert result == [{"stream": name, "floor": 1}]
 
@@ -214,12 +214,11 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
     commands = (
         ["log"],
         ["effects"],
-        ["stats", "--streams"],
-        ["show", key],
-        ["show", f"{hostile}?"],
+        ["store", "stats", "--streams"],
         ["log", "--json"],
     )
-    printed = [run(command, tmp_path / "journal", *options).output for command, *options in commands]
+    printed = [run(*command, tmp_path / "journal").output for command in commands]
+    printed += [run("show", tmp_path / "journal", name).output for name in (key, f"{hostile}?")]
 
     assert [line for text in printed for line in text.split("\n") if not line.isprintable()] == []
     assert len(printed[0].splitlines()) == 5
@@ -235,14 +234,14 @@ def test_control_characters_in_arguments_are_escaped(tmp_path: Path) -> None:
         j.run_effect(hostile, lambda: 1)
     log.write_text(log_line(path, 9))
     commands: list[list[object]] = [
-        ["backup", path, copy],
-        ["restore", copy, tmp_path / f"restored{hostile}"],
-        ["backup", path, path / "copy"],
-        ["audit", path, log],
-        ["compact", path, hostile, "--through", 1],
-        ["compact", path, f"another{hostile}", "--through", 1],
-        ["stats", log],
-        ["verify", f"{path}?"],
+        ["store", "backup", path, copy],
+        ["store", "restore", copy, tmp_path / f"restored{hostile}"],
+        ["store", "backup", path, path / "copy"],
+        ["audit", "logs", path, log],
+        ["store", "compact", path, hostile, "--through", 1],
+        ["store", "compact", path, f"another{hostile}", "--through", 1],
+        ["store", "stats", log],
+        ["store", "verify", f"{path}?"],
         ["demo", "--input", log],
         ["log", path, "--after", hostile],
         [hostile],
@@ -259,7 +258,7 @@ def test_file_names_need_not_be_utf8(path: Path, tmp_path: Path) -> None:
     log = tmp_path / os.fsdecode(b"log\xff")
     log.write_text(log_line(path, 99))
 
-    assert run_json("audit", path, log)[0]["path"] == str(log)
+    assert run_json("audit", "logs", path, log)[0]["path"] == str(log)
 
 
 def test_resolve_requires_the_current_position(path: Path) -> None:
@@ -295,21 +294,21 @@ def test_resolve_requires_the_current_position(path: Path) -> None:
             ["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--uncertain", "--log", "PATH"],
             "Permission denied" if os.name == "nt" else "Is a directory",
         ),
-        (["compact", "PATH", "unknown", "--through", "1"], "no such stream"),
-        (["compact", "PATH", "orders", "--through", "99"], "between 1 and 10, not 99"),
-        (["backup", "PATH", "PATH"], "journal"),
-        (["audit", "PATH", os.devnull], "no events for journal"),
+        (["store", "compact", "PATH", "unknown", "--through", "1"], "no such stream"),
+        (["store", "compact", "PATH", "orders", "--through", "99"], "between 1 and 10, not 99"),
+        (["store", "backup", "PATH", "PATH"], "journal"),
+        (["audit", "logs", "PATH", os.devnull], "no events for journal"),
     ],
     ids=lambda value: " ".join(value)[:80] if isinstance(value, list) else "",
 )
 def test_usage_error_exits_with_2_and_writes_nothing(path: Path, arguments: list[str], message: str) -> None:
-    head = run_json("stats", path)[0]["head"]
+    head = run_json("store", "stats", path)[0]["head"]
 
     result = run(*(str(path) if argument == "PATH" else argument for argument in arguments))
 
     assert result.exit_code == 2, result.output
     assert message in result.stderr
-    assert run_json("stats", path)[0]["head"] == head
+    assert run_json("store", "stats", path)[0]["head"] == head
 
 
 def open_with_reducer(path: Path) -> journal.Journal:
@@ -334,7 +333,7 @@ def append_with_reducer(path: Path) -> None:
 @pytest.mark.parametrize("prepare", [save_cursor, leave_unfinished_effect, append_with_reducer])
 def test_rejected_compaction_suggests_a_working_option(path: Path, prepare: Callable[[Path], None]) -> None:
     prepare(path)
-    command = ["compact", path, "orders", "--through", 2]
+    command = ["store", "compact", path, "orders", "--through", 2]
 
     rejected = run(*command)
     option = rejected.stderr.partition("--past-")[2]
@@ -347,7 +346,7 @@ def test_rejected_compaction_suggests_a_working_option(path: Path, prepare: Call
 def test_compact_warns_about_an_invalidated_cursor(path: Path) -> None:
     save_cursor(path)
 
-    result = run("compact", path, "orders", "--through", 1, "--past-cursor", "the reader's")
+    result = run("store", "compact", path, "orders", "--through", 1, "--past-cursor", "the reader's")
 
     assert result.exit_code == 0
     assert "saved cursor the reader's is no longer usable; move it to 1 or later" in result.stderr
@@ -356,7 +355,7 @@ def test_compact_warns_about_an_invalidated_cursor(path: Path) -> None:
 def test_new_volume_is_reported_as_having_no_journal(tmp_path: Path) -> None:
     (tmp_path / "lost+found").mkdir()
 
-    result = run("stats", tmp_path)
+    result = run("store", "stats", tmp_path)
 
     assert result.stderr == f"journal: no journal found at {tmp_path}; pass the directory that your service opens\n"
 
@@ -368,7 +367,7 @@ def test_missing_journal_is_reported_and_not_created(tmp_path: Path, command: st
     if exists:
         directory.mkdir()
 
-    result = run(command, directory)
+    result = run("store", command, directory)
 
     assert (result.exit_code, result.stderr) == (
         2,
@@ -379,11 +378,11 @@ def test_missing_journal_is_reported_and_not_created(tmp_path: Path, command: st
 
 @pytest.mark.slow
 def test_verify_exits_with_1_on_corruption(path: Path) -> None:
-    assert run("verify", path).stdout == "no problems found\n"
+    assert run("store", "verify", path).stdout == "no problems found\n"
     data = (path / "data.mdb").read_bytes()
     (path / "data.mdb").write_bytes(data.replace(b"order-2", b"order-3"))
 
-    result = run("verify", path)
+    result = run("store", "verify", path)
 
     assert result.exit_code == 1
     assert "position 2" in result.stdout
@@ -392,6 +391,6 @@ def test_verify_exits_with_1_on_corruption(path: Path) -> None:
 def test_log_prints_every_record_as_json(path: Path) -> None:
     entries = run_json("log", path)
 
-    assert run_json("stats", path)[0]["head"] == len(entries)
+    assert run_json("store", "stats", path)[0]["head"] == len(entries)
     assert entries[1]["operation"] == {"order": 2}
     assert {entry["kind"] for entry in entries} == {"operation", "durability/effect", "durability/step"}

@@ -33,10 +33,10 @@ def modes(directory: Path) -> set[tuple[str, int]]:
 def test_logs_and_copies_are_private(path: Path, output: Path) -> None:
     commands = [
         ("resolve", path, *RESOLVE, "--log", output / "log"),
-        ("backup", path, output / "backup"),
-        ("restore", output / "backup", output / "restored"),
-        ("vacuum", output / "restored"),
-        ("move", path, output / "moved"),
+        ("store", "backup", path, output / "backup"),
+        ("store", "restore", output / "backup", output / "restored"),
+        ("store", "vacuum", output / "restored"),
+        ("store", "move", path, output / "moved"),
     ]
 
     assert [run(*command).exit_code for command in commands] == [0] * len(commands)

@@ -123,10 +123,10 @@ def test_jobs_are_found_by_each_filter(collector: Collector, command: Command) -
         ("retry --all --handler colect --reason x", "collect, nightly"),
         ("pause effect chrage --reason x", "charge, debit"),
         ("pause job a --reason x", "'handler' or 'effect'"),
-        ("schedules run daily --reason x", "the journal has: nightly"),
-        ("audit --app service:app", "--since"),
-        ("audit --app service:app --since yesterday", "not a time"),
-        ("audit --app service:app --since 1h", "no effect has an audit function"),
+        ("jobs run-schedule daily --reason x", "the journal has: nightly"),
+        ("audit providers service:app", "--since"),
+        ("audit providers service:app --since yesterday", "not a time"),
+        ("audit providers service:app --since 1h", "no effect has an audit function"),
         ("effects --duplicates --limit 1", "cannot be combined"),
     ],
 )
@@ -190,10 +190,10 @@ def test_schedule_is_run_and_cancelled_with_its_children(collector: Collector, c
     collector.admin.pause("handler", "collect", actor="ann", reason="outage")
     assert "late by" in command("status").stdout  # The command uses the real clock.
 
-    job_id = json.loads(command("schedules run nightly --reason missed --json").stdout)["id"]
+    job_id = json.loads(command("jobs run-schedule nightly --reason missed --json").stdout)["id"]
     collector.app.recover()
-    assert re.search(rf"nightly +0 2 \* \* \* \(Europe/Berlin\) .* {job_id} waiting", command("schedules").stdout)
-    assert json.loads(command("schedules --json").stdout)["jobs"][0]["id"] == job_id
+    assert re.search(rf"nightly +0 2 \* \* \* \(Europe/Berlin\) .* {job_id} waiting", command("status").stdout)
+    assert json.loads(command("status --json").stdout)["schedules"][0]["name"] == "nightly"
     assert "waits for: job collect/a" in command(f"show {job_id}").stdout
 
     command(f"cancel {job_id} --children --reason wrong")
@@ -225,14 +225,21 @@ def test_restore_is_confirmed_after_showing_what_it_affects(collector: Collector
     collector.submit("a", "b")
     collector.app.journal.backup(copy := tmp_path / "copy")
 
-    for arguments, status in ((["status"], 1), (["confirm-restored", "--dry-run"], 0), (["confirm-restored"], 2)):
+    for arguments, status in (
+        (["status"], 1),
+        (["store", "confirm-restored", "--dry-run"], 0),
+        (["store", "confirm-restored"], 2),
+    ):
         result = run(*arguments, copy)
         assert (result.exit_code, "lost records: 2." in result.stdout) == (status, True)
         assert "Effects without a lookup: debit." in result.stdout
 
-    (report,) = run_json("confirm-restored", copy, "--reason", "checked")
+    (report,) = run_json("store", "confirm-restored", copy, "--reason", "checked")
     assert (report["jobs"], report["without_lookup"], report["confirmed"]) == (2, ["debit"], True)
-    assert [run("status", copy).exit_code, run("confirm-restored", copy, "--reason", "again").exit_code] == [0, 1]
+    assert [run("status", copy).exit_code, run("store", "confirm-restored", copy, "--reason", "again").exit_code] == [
+        0,
+        1,
+    ]
 
 
 def test_audit_exits_with_1_for_findings_and_2_if_the_provider_fails(collector: Collector, command: Command) -> None:
@@ -242,11 +249,11 @@ def test_audit_exits_with_1_for_findings_and_2_if_the_provider_fails(collector: 
     collector.app.recover()
     collector.clock.advance(600)
 
-    found = command("audit --app service:app --since 1h --json", 1).stdout.splitlines()
+    found = command("audit providers service:app --since 1h --json", 1).stdout.splitlines()
     assert [json.loads(line)["kind"] for line in found] == ["missing", "unknown"]
-    assert command("audit --app service:app --since 2025-12-31T23:00", 1).stdout.startswith("missing: effect")
-    assert command("audit --app service:app --since 2h --until 1h").stdout == "no differences found\n"
-    assert "IndexError" in command("audit --app service:app --since 1h", 2).stderr
+    assert command("audit providers service:app --since 2025-12-31T23:00", 1).stdout.startswith("missing: effect")
+    assert command("audit providers service:app --since 2h --until 1h").stdout == "no differences found\n"
+    assert "IndexError" in command("audit providers service:app --since 1h", 2).stderr
 
 
 def test_long_lists_are_shortened_unless_full(collector: Collector, command: Command) -> None:

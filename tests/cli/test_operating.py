@@ -73,12 +73,12 @@ def test_job_commands_change_jobs_and_pass_the_audit(mailer: Mailer, command: Co
         mailer.recover(60)
         assert job.result(0) == "hello"
     command(f"erase a {options}")
-    command("vacuum")
+    command("store vacuum")
     assert json.loads(command("jobs --status completed --json").stdout)["reason"] == "erased"
     assert log.read_text().count('"actor": "ann", "reason": "checked"') == 5
-    command(f"audit '{log}'")
+    command(f"audit logs '{log}'")
     log.write_text(log.read_text().replace("job_parked", "omitted"))
-    assert "missing log line job_parked for a" in command(f"audit '{log}'", 1).stdout
+    assert "missing log line job_parked for a" in command(f"audit logs '{log}'", 1).stdout
 
 
 def test_invalid_command_changes_nothing(mailer: Mailer, command: Command) -> None:
@@ -145,7 +145,7 @@ def test_resolve_never_offers_what_would_be_refused(mailer: Mailer, command: Com
 
 
 def test_connection_string_is_rejected_without_its_password(path: Path) -> None:
-    result = CliRunner().invoke(app, ["move", str(path), "host=db password=SECRET"])
+    result = CliRunner().invoke(app, ["store", "move", str(path), "host=db password=SECRET"])
     assert "connection string" in result.stderr
     assert "SECRET" not in result.output
 

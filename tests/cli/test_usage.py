@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import importlib.metadata
+import inspect
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import get_args, get_type_hints
 
 import pytest
-import typer.main
 from typer.testing import CliRunner
 
 from journal.cli.app import app
-from tests.support.cli import run
-
-COMMANDS: dict[str, Any] = typer.main.get_command(app).commands  # type: ignore[attr-defined]  # it is a group
-FUNCTIONS = {command.name: command.callback for command in app.registered_commands if command.callback}
+from tests.support.cli import COMMANDS, GROUPS, ROOT, run
 
 HOSTILE = "\x1b[5m\x9b1A\udcff"
 
@@ -26,7 +23,7 @@ def hostile_text() -> Iterator[list[str]]:
     for name, command in COMMANDS.items():
         if command.params[0].name != "path":
             continue
-        hints = get_type_hints(FUNCTIONS[name], include_extras=True)
+        hints = get_type_hints(inspect.unwrap(command.callback), include_extras=True)
         for target in command.params:
             if get_args(hints[target.name])[0] not in (str, str | None, list[str] | None) or name == "ui":
                 continue
@@ -40,13 +37,15 @@ def hostile_text() -> Iterator[list[str]]:
 
 @pytest.mark.parametrize("arguments", [*hostile_text()], ids=lambda value: " ".join(value).replace(HOSTILE, "HOSTILE"))
 def test_hostile_text_is_escaped_and_causes_no_traceback(path: Path, arguments: list[str]) -> None:
-    result = run(arguments[0], path, *arguments[1:])
+    result = run(*arguments[0].split(), path, *arguments[1:])
 
     assert result.exception is None or isinstance(result.exception, SystemExit)
     assert result.output.replace("\n", "").isprintable()
 
 
-@pytest.mark.parametrize("line", ["{}", "stats a {}", "stats --{}", "log a --limit {}", "audit a {}"])
+@pytest.mark.parametrize(
+    "line", ["{}", "store {}", "store stats a {}", "store stats --{}", "log a --limit {}", "audit logs a {}"]
+)
 def test_parser_error_shows_no_password_or_control_character(line: str) -> None:
     result = run(*line.format(f"postgresql://ann:SECRET@db/{HOSTILE}").split(" "))
 
@@ -71,16 +70,43 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
     assert (result.exit_code, result.stdout) == (0, "1.2.3\n")
 
 
+@pytest.mark.parametrize(
+    "line, advice",
+    [
+        ("backup PATH copy", "use `journal store backup`"),
+        ("outbox retry PATH 1", "use `journal store outbox`"),
+        ("schedules PATH", "`journal status`"),
+        ("schedules run PATH nightly", "`journal jobs run-schedule`"),
+        ("audit --app shop:app --since 1h", "follow `journal audit` with one of: providers, logs"),
+        ("audit PATH service.log", "follow `journal audit` with one of: providers, logs"),
+        ("store", "follow `journal store` with one of: backup, restore"),
+    ],
+)
+def test_old_or_incomplete_command_fails_and_names_the_right_one(path: Path, line: str, advice: str) -> None:
+    result = run(*(path if word == "PATH" else word for word in line.split()))
+
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert advice in result.stderr
+
+
+def test_help_lists_at_most_19_commands_and_starts_with_status() -> None:
+    result = run()
+
+    shown = re.findall(r"^│ ([a-z][a-z-]+) ", result.output, re.MULTILINE)
+    assert (result.exit_code, shown[0]) == (2, "status")
+    assert {*shown} == {name.split()[0] for name in ROOT.commands}
+    assert len(shown) <= 19
+
+
+def test_unlisted_command_is_named_in_the_help_of_its_parent() -> None:
+    for name in [name for name, command in COMMANDS.items() if command.hidden]:
+        assert f"journal {name}" in " ".join(COMMANDS[name.rpartition(" ")[0]].help.split())
+
+
 @pytest.mark.slow
-def test_every_command_has_help() -> None:
-    commands = [command.name for command in app.registered_commands]
+def test_every_help_page_shows_flags_without_a_type() -> None:
+    for name in [*GROUPS, *COMMANDS]:
+        result = run(*name.split(), "--help")
 
-    listed = CliRunner().invoke(app, [])
-    helped = {name: CliRunner().invoke(app, [str(name), "--help"]) for name in commands}
-
-    assert listed.exit_code == 2
-    shown = re.findall(r"^│ ([a-z-]+) ", listed.output.partition("Every day")[2], re.MULTILINE)
-    assert (shown[0], len(shown) <= 30) == ("status", True)
-    for name in map(str, {*commands} - {*shown}):
-        assert f"journal {name}" in " ".join(COMMANDS[name.split()[0]].help.split())
-    assert all(help_.exit_code == 0 and "--json" in help_.stdout for help_ in helped.values())
+        assert (result.exit_code, "--json" in result.stdout) == (0, name in COMMANDS), name
+        assert "bool" not in result.stdout, name

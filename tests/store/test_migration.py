@@ -1,4 +1,4 @@
-"""`journal migrate`, on journals that version 0.3 wrote."""
+"""`journal store migrate`, on journals that version 0.3 wrote."""
 
 import contextlib
 import json
@@ -43,8 +43,8 @@ def stored(location: str) -> Any:
 
 
 def test_results_are_kept_and_nothing_runs_again(old: str) -> None:
-    assert run("migrate", old).stdout.endswith(" was migrated from format 4 to format 5\n")
-    assert run_json("migrate", old) == [{"before": 5, "after": 5}]
+    assert run("store", "migrate", old).stdout.endswith(" was migrated from format 4 to format 5\n")
+    assert run_json("store", "migrate", old) == [{"before": 5, "after": 5}]
     assert list(journal.verify(old)) == []
     assert summary(old) == SUMMARY
     clock = ManualClock()
@@ -140,7 +140,7 @@ def test_old_format_is_refused_with_the_name_of_the_command(old: str, tmp_path: 
         calls.append(lambda: journal.restore(old, tmp_path / "target"))
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match=r"found format 4; .* run `journal migrate`"):
+        with pytest.raises(UnsupportedFormatError, match=r"found format 4; .* run `journal store migrate`"):
             call()
 
     assert stored(old) == before
@@ -198,6 +198,6 @@ def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, method: str) 
 
 
 def test_directory_without_a_journal_is_not_created(tmp_path: Path) -> None:
-    assert "no journal found" in run("migrate", tmp_path / "missing").output
-    assert "--sql needs a postgresql:// URL" in run("migrate", tmp_path, "--sql").output
+    assert "no journal found" in run("store", "migrate", tmp_path / "missing").output
+    assert "--sql needs a postgresql:// URL" in run("store", "migrate", tmp_path, "--sql").output
     assert list(tmp_path.iterdir()) == []

@@ -36,7 +36,7 @@ BERLIN = ZoneInfo("Europe/Berlin")
 _AUDIT = """
 import os, sys, audit, journal.cli
 now = int(sys.argv[1])
-sys.argv[1:] = "audit --app audit:app --since 365d --json".split()
+sys.argv[1:] = "audit providers audit:app --since 365d --json".split()
 with audit.app.override(os.environ["JOURNAL_URL"], clock=lambda: now):
     journal.cli.main()
 """

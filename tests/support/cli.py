@@ -19,6 +19,16 @@ from journal.cli.app import app
 # `CliRunner` builds the parsers of all commands for each call, which takes far longer than most commands.
 typer.testing._get_command = functools.cache(typer.main.get_command)  # type: ignore[attr-defined]  # private
 
+ROOT: Any = typer.main.get_command(app)
+GROUPS = {"": ROOT} | {name: each for name, each in ROOT.commands.items() if hasattr(each, "commands")}
+COMMANDS: dict[str, Any] = {
+    f"{prefix} {name}".strip(): command
+    for prefix, group in GROUPS.items()
+    for name, command in group.commands.items()
+    if command not in GROUPS.values()
+}
+"""The parser of each command that is not a group, by its full name."""
+
 TUPLE_LIKE_KEY = '["mail",1]'
 
 
@@ -71,5 +81,5 @@ def json_logger(path: Path) -> Any:
 
 
 def log_line(path: Path, position: int) -> str:
-    (head,) = run_json("stats", path)[:1]
+    (head,) = run_json("store", "stats", path)[:1]
     return json.dumps({"event": "recovery_finished", "journal_id": head["journal_id"], "position": position}) + "\n"

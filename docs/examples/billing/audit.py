@@ -1,4 +1,4 @@
-"""Compare the journal with Stripe's own records: `journal audit --app audit:app --since 25h`."""
+"""Compare the journal with Stripe's own records: `journal audit providers audit:app --since 25h`."""
 
 from collections.abc import Iterator
 from datetime import datetime

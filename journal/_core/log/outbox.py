@@ -90,7 +90,7 @@ def find_malformed(reader: _store.Reader) -> Iterator[Finding]:
     for table in (_store.OUTBOX, _store.REFUSED):
         for row in _store.scan_all(reader, table):
             if row.problem is None and _is_malformed(entry_of(row)):
-                problem = "is malformed; once a worker has refused it, delete it with `journal outbox discard`"
+                problem = "is malformed; once a worker has refused it, delete it with `journal store outbox discard`"
                 yield Finding("outbox", None, f"entry {int.from_bytes(row.key[1:])} {problem}")
 
 

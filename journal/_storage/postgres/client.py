@@ -221,7 +221,9 @@ class Client:
         if error.code == NO_PRIVILEGE:
             advice = "ask its owner to run CALL :schema.grant_access('<role>', 'writer'), or the same with 'reader'"
             if re.search("pg_control_system|pg_walfile_name|pg_current_wal_lsn", str(error)):
-                advice = "grant it, or pass failover='unchecked' and run `journal restore --mark` after every failover"
+                advice = (
+                    "grant it, or pass failover='unchecked' and run `journal store restore --mark` after every failover"
+                )
             return PermissionError(f"cannot use journal {location!r}: {error}; {self.address.qualify(advice)}")
         return JournalUnavailableError(location, str(error))
 

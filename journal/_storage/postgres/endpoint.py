@@ -71,7 +71,7 @@ class PostgresEndpoint:
         for owner in known:
             if owner.status != "ended":
                 reason = f"owner {owner.owner:016x} (process {owner.pid} on {owner.host}) is {owner.status}"
-                advice = "stop it, or run `journal owners retire` if it has stopped, then retry"
+                advice = "stop it, or run `journal store owners retire` if it has stopped, then retry"
                 raise JournalBusyError(self.location, None, reason, advice)
         self._step("seal", mark, owners=[owner.owner for owner in known])
 

@@ -63,7 +63,9 @@ _CREATE: Final = """DO $$ BEGIN IF to_regnamespace(':schema') IS NULL THEN CREAT
 SET LOCAL search_path = :schema, pg_temp;
 """
 _RESET_PATH: Final = "SET LOCAL search_path = pg_catalog, pg_temp;\n"
-_CREATION_COMMENT: Final = "-- Creates a new journal. To upgrade an existing one, run `journal migrate` without --sql."
+_CREATION_COMMENT: Final = (
+    "-- Creates a new journal. To upgrade an existing one, run `journal store migrate` without --sql."
+)
 _DDL_SECONDS: Final = 30
 """How long a script is retried while other transactions hold its locks."""
 
@@ -187,7 +189,7 @@ def migration_error(client: Client, error: StatementError) -> Exception:
     if error.code == NO_PRIVILEGE:
         return PermissionError(
             f"cannot create or migrate journal {location!r}: {error}; "
-            "run `journal migrate` as a role that owns the schema or has the CREATE privilege on the database"
+            "run `journal store migrate` as a role that owns the schema or has the CREATE privilege on the database"
         )
     if error.code == LOCK_TIMEOUT:
         return JournalBusyError(location, None, "an open transaction is using it", "retry when that has ended")

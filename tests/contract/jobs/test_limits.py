@@ -508,7 +508,7 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
     try:
         cluster.recover()
         assert list(map(status, jobs)) == [LIMITED] * 2
-        new.journal._store.retire_owner(old.journal._store.owner)  # as `journal owners retire`
+        new.journal._store.retire_owner(old.journal._store.owner)  # as `journal store owners retire`
         cluster.recover()
         assert sorted(cluster.done) == [1, 2]
     finally:

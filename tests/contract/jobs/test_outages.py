@@ -371,7 +371,7 @@ def test_late_failure_of_an_effect_that_ran_again_is_no_duplicate(cluster: Site)
 @pytest.mark.parametrize("run_timeout", [None, 10])
 def test_attempt_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site, run_timeout: Any) -> None:
     with cut_off(cluster, run_timeout=run_timeout):
-        with pytest.raises(EffectInFlightError, match="journal owners retire"):
+        with pytest.raises(EffectInFlightError, match="journal store owners retire"):
             cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
         if run_timeout:
             cluster.clock.advance(run_timeout)
@@ -381,7 +381,7 @@ def test_attempt_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Si
 def test_uncertain_effect_of_a_silent_worker_cannot_be_declared_not_performed(cluster: Site) -> None:
     with cut_off(cluster):
         cluster.recover()
-        with pytest.raises(EffectInFlightError, match="journal owners retire"):
+        with pytest.raises(EffectInFlightError, match="journal store owners retire"):
             cluster.admin.resolve(charge_key(cluster), NotPerformed(), **BY)
         reconnected = mock.patch.object(cluster.app.journal._store, "owner_status", Stub(OwnerStatus(1)))
         with reconnected, pytest.raises(EffectInFlightError, match="is in flight"):

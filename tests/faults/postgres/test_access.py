@@ -40,12 +40,12 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
         "".join(f"CREATE ROLE {role} LOGIN PASSWORD 'secret';" for role in roles)
         + "CREATE SCHEMA journal AUTHORIZATION owner",
     )
-    assert run("migrate", owner).exit_code == 0
+    assert run("store", "migrate", owner).exit_code == 0
     for role in roles[1:]:
         sql(owner, f"CALL grant_access('{role}', '{role}')")
     journal.open(tmp_path / "old").close()
-    assert "owns the schema" in run("move", tmp_path / "old", writer).output
-    assert run("move", tmp_path / "old", owner).exit_code == 0
+    assert "owns the schema" in run("store", "move", tmp_path / "old", writer).output
+    assert run("store", "move", tmp_path / "old", owner).exit_code == 0
 
     with journal.open(reader, readonly=True) as j:
         for url in (enqueuer, writer):
@@ -59,9 +59,9 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
             sql(url, statement)
     with journal.open(writer) as j:
         assert j.drain() == 2
-    assert run("verify", reader).exit_code == 0
-    assert "owns the schema" in run("move", writer, tmp_path / "new").output
-    assert run("move", owner, tmp_path / "new").exit_code == 0
+    assert run("store", "verify", reader).exit_code == 0
+    assert "owns the schema" in run("store", "move", writer, tmp_path / "new").output
+    assert run("store", "move", owner, tmp_path / "new").exit_code == 0
 
 
 def test_only_a_sender_can_deliver_a_message_or_name_an_actor(new_cluster: Any) -> None:
@@ -150,7 +150,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
 
     url = new_cluster().url
     journal.open(url).close()
-    script = run("migrate", url, "--sql").stdout
+    script = run("store", "migrate", url, "--sql").stdout
     names = [*re.findall(r"(\w+)\(", script), "pg_has_role", "pg_total_relation_size"]
     own = "SELECT proname, oidvectortypes(proargtypes) FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"
     statements = [
@@ -180,9 +180,10 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
             j.enqueue(connection, "s", 1, op_id="1")
         assert j.drain() == 1
         assert j.prune_effects(settled_before=2**62)
-    for command in ("stats", "log", "owners", "verify", "vacuum", "restore --mark"):
-        assert run(*command.split(), url).exit_code == 0, command
-    assert run("move", url, f"{url}?schema=other").exit_code == 0
+    for command in ("stats", "owners", "verify", "vacuum", "restore --mark"):
+        assert run("store", *command.split(), url).exit_code == 0, command
+    assert run("log", url).exit_code == 0
+    assert run("store", "move", url, f"{url}?schema=other").exit_code == 0
 
 
 def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp_path: Path) -> None:
@@ -192,24 +193,24 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
     plain = (
         "status",
         "jobs",
-        "stats",
-        "stats --streams",
+        "store stats",
+        "store stats --streams",
         "log",
         "effects",
-        "verify",
-        "vacuum",
-        "migrate",
-        "owners",
-        "outbox",
-        "restore --mark",
+        "store verify",
+        "store vacuum",
+        "store migrate",
+        "store owners",
+        "store outbox",
+        "store restore --mark",
     )
     commands: list[tuple[object, ...]] = [
         *((*name.split(), url) for name in plain),
         ("show", url, "charge"),
-        ("backup", url, tmp_path / "backup"),
-        ("restore", tmp_path / "backup", f"{url}?schema=restored"),
-        ("move", url, tmp_path / "moved"),
-        ("move", tmp_path / "moved", f"{url}?schema=back", "--json"),
+        ("store", "backup", url, tmp_path / "backup"),
+        ("store", "restore", tmp_path / "backup", f"{url}?schema=restored"),
+        ("store", "move", url, tmp_path / "moved"),
+        ("store", "move", tmp_path / "moved", f"{url}?schema=back", "--json"),
     ]
     for command in commands:
         result = run(*command)
@@ -229,7 +230,17 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
     ],
 )
 def test_errors_never_show_a_password(url: str) -> None:
-    for name in ("", "stats", "verify", "migrate", "move", "restore", "worker", "demo --journal"):
+    for name in (
+        "",
+        "store",
+        "store stats",
+        "store verify",
+        "store migrate",
+        "store move",
+        "store restore",
+        "worker",
+        "demo --journal",
+    ):
         for count in (1, 2):
             result = run(*name.split(), *[url] * count)
             assert result.exit_code == 2, (name, result.exception)

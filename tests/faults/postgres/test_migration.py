@@ -71,7 +71,7 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
         ) AS objects (definition) ORDER BY 1
     """
     new = new_postgres_url()
-    sql(new, run("migrate", new, "--sql").stdout)
+    sql(new, run("store", "migrate", new, "--sql").stdout)
 
     migrate(old)
 
@@ -81,7 +81,7 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
 
 def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
     with pytest.raises(Exception, match="already exists"):
-        sql(old, run("migrate", old, "--sql").stdout)
+        sql(old, run("store", "migrate", old, "--sql").stdout)
 
     assert migrate(old) == 4
 

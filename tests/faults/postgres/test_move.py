@@ -248,7 +248,7 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
         CREATE EVENT TRIGGER kill ON ddl_command_end EXECUTE FUNCTION public.kill()
     """,
     )
-    script = run("migrate", url, "--sql").stdout
+    script = run("store", "migrate", url, "--sql").stdout
     with connect(url, autocommit=True) as admin:
         for statements in itertools.count(1):
             assert admin.execute("SELECT to_regnamespace('journal')").fetchall() == [(None,)]

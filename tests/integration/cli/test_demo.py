@@ -60,7 +60,7 @@ def test_output_ends_with_one_table_and_a_verdict(
     assert result.exit_code == 0, result.output
     assert result.stdout.count("received") == 1
     assert result.stdout.endswith("\nPASS: with the journal, 0 duplicated, 0 lost and 0 uncertain after 0 kills.\n")
-    assert run_json("stats", "kept/journal/journal")[0]["effects"] == 18
+    assert run_json("store", "stats", "kept/journal/journal")[0]["effects"] == 18
 
 
 @pytest.mark.parametrize("times, violation, recipients", [(2, "duplicated", 2), (0, "lost", 3)])

@@ -12,8 +12,7 @@ import pytest
 
 import journal
 from journal import EffectUnresolvedError
-from journal.cli.app import app
-from tests.support.cli import fill, json_logger, run_json
+from tests.support.cli import COMMANDS, fill, json_logger, run_json
 
 
 @pytest.mark.parametrize("missing", ["typer", "rich"])
@@ -37,7 +36,7 @@ def test_other_import_errors_propagate() -> None:
 
 
 def test_empty_argument_is_rejected(tmp_path: Path) -> None:
-    command = "import sys; sys.argv = ['journal', 'stats', '']; from journal.cli import main; main()"
+    command = "import sys; sys.argv = ['journal', 'status', '']; from journal.cli import main; main()"
 
     result = subprocess.run([sys.executable, "-c", command], cwd=tmp_path, capture_output=True, text=True, check=False)
 
@@ -101,7 +100,7 @@ def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) 
     commands = (
         ["show", path, "Brötchen"],
         ["effects", path, "--unfinished", "--prefix", "Bröt"],
-        ["compact", path, "Käse", "--through", "1"],
+        ["store", "compact", path, "Käse", "--through", "1"],
         ["resolve", path, "Brötchen", "--at", "3", "--accepted", '"für"', "--reason", "gezählt", "--actor", "Zoë"],
     )
 
@@ -181,15 +180,17 @@ def test_bash_completes_command_names(tmp_path: Path) -> None:
     script = """
         journal --install-completion && . ~/.bash_completions/journal.sh && complete -p journal
         COMP_CWORD=1 COMP_WORDS=(journal st) && _journal_completion journal && echo "${COMPREPLY[*]}"
-        COMP_CWORD=2 COMP_WORDS=(journal stats ./) && _journal_completion journal && echo "${#COMPREPLY[*]}"
+        COMP_CWORD=2 COMP_WORDS=(journal store v) && _journal_completion journal && echo "${COMPREPLY[*]}"
+        COMP_CWORD=3 COMP_WORDS=(journal store stats ./) && _journal_completion journal && echo "${#COMPREPLY[*]}"
     """
     environment = os.environ | {"HOME": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
 
     result = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True, env=environment)
 
-    assert result.stdout.splitlines()[-3:] == [
+    assert result.stdout.splitlines()[-4:] == [
         "complete -o default -F _journal_completion journal",
-        "status stats",
+        "status store",
+        "verify vacuum",
         "0",
     ]
 
@@ -203,24 +204,30 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
         commands: list[tuple[int, list[object]]] = [
             (1, ["status", j.path]),
             (0, ["jobs", j.path]),
-            (0, ["schedules", j.path]),
-            (0, ["stats", j.path]),
-            (0, ["stats", j.path, "--streams"]),
+            (0, ["store", "stats", j.path]),
+            (0, ["store", "stats", j.path, "--streams"]),
             (0, ["log", j.path]),
             (1, ["effects", j.path, "--unfinished"]),
             (0, ["show", j.path, "charge"]),
-            (0, ["verify", j.path]),
-            (0, ["audit", j.path, tmp_path / "log"]),
-            (0, ["backup", j.path, tmp_path / "backup"]),
-            (0, ["restore", tmp_path / "backup", tmp_path / "restored"]),
+            (0, ["store", "verify", j.path]),
+            (0, ["audit", "logs", j.path, tmp_path / "log"]),
+            (0, ["store", "backup", j.path, tmp_path / "backup"]),
+            (0, ["store", "restore", tmp_path / "backup", tmp_path / "restored"]),
             (0, ["resolve", j.path, "charge", "--uncertain", "--at", 6, "--reason", "asked by telephone"]),
-            (0, ["compact", j.path, "orders", "--through", 1]),
+            (0, ["store", "compact", j.path, "orders", "--through", 1]),
         ]
-        need_an_app = {"check", "retry", "cancel", "deliver", "pause", "resume", "retire", "erase"}
-        need_exclusive_access = {"vacuum", "move", "migrate"}
-        listed = [each for each in app.registered_commands if each.rich_help_panel != "PostgreSQL" and not each.hidden]
-        untested = {command.name for command in listed} - {arguments[0] for _, arguments in commands}
-        assert untested == {"demo", "ui", "worker", "confirm-restored", *need_an_app, *need_exclusive_access}
+        need_an_app = {"check", "retry", "cancel", "deliver", "pause", "resume", "retire", "erase", "audit providers"}
+        need_exclusive_access = {"store vacuum", "store move", "store migrate"}
+        listed = {name for name, each in COMMANDS.items() if each.rich_help_panel != "PostgreSQL" and not each.hidden}
+        tested = {" ".join(map(str, arguments[:words])) for _, arguments in commands for words in (1, 2)}
+        assert listed - tested == {
+            "demo",
+            "ui",
+            "worker",
+            "store confirm-restored",
+            *need_an_app,
+            *need_exclusive_access,
+        }
         for status, arguments in commands:
             command = [sys.executable, "-m", "journal", *map(str, arguments), "--json"]
             result = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
@@ -290,7 +297,7 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
             j.effect("mail-7", run=lambda: "msg-1", reconcile=lambda signal: 1 / 0)
         j.append("orders", 1, op_id="1")
 
-    (found,) = run_json("audit", path, log)
+    (found,) = run_json("audit", "logs", path, log)
 
     assert found["problem"] == "missing log line effect_intended for mail-7"
 
@@ -299,7 +306,7 @@ def test_audit_reads_from_a_pipe(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log"
     with journal.open(path, logger=json_logger(log)) as j:
         fill(j)
-    command = [sys.executable, "-m", "journal", "audit", str(path), "/dev/stdin"]
+    command = [sys.executable, "-m", "journal", "audit", "logs", str(path), "/dev/stdin"]
 
     result = subprocess.run(command, input=log.read_bytes(), capture_output=True, check=False)
 

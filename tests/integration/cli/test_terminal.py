@@ -116,13 +116,13 @@ def test_bar_is_hidden_for_pipes_and_files(terminal: Terminal, tmp_path: Path) -
 @pytest.mark.parametrize(
     "arguments, message",
     [
-        (["verify", "PATH"], "verifying"),
-        (["compact", "PATH", "orders", "--through", "1"], "compacting"),
-        (["audit", "PATH", "LOG"], "comparing"),
-        (["backup", "PATH", "NEW"], "copying"),
-        (["restore", "PATH", "NEW"], "copying"),
+        (["store", "verify", "PATH"], "verifying"),
+        (["store", "compact", "PATH", "orders", "--through", "1"], "compacting"),
+        (["audit", "logs", "PATH", "LOG"], "comparing"),
+        (["store", "backup", "PATH", "NEW"], "copying"),
+        (["store", "restore", "PATH", "NEW"], "copying"),
     ],
-    ids=lambda value: value[0] if isinstance(value, list) else "",
+    ids=lambda value: value[1] if isinstance(value, list) else "",
 )
 def test_long_commands_show_a_bar_without_json(
     terminal: Terminal, path: Path, arguments: list[str], message: str

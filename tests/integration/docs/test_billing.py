@@ -181,7 +181,7 @@ def test_one_command_starts_the_service(tmp_path: Path) -> None:
             update = {"default_source": "card_ben_good"}
             httpx.post(f"{url}/v1/customers/cus_ben", data=update, auth=("sk_test_billing", "")).raise_for_status()
             assert any("mail-stored Invoice 3 is paid" in line for line in process.stdout)
-            audit = [sys.executable, "-m", "journal", "audit", "--app", "audit:app", "--since", "25h"]
+            audit = [sys.executable, "-m", "journal", "audit", "providers", "audit:app", "--since", "25h"]
             environment |= exported | {"PYTHONPATH": os.pathsep.join([str(EXAMPLE), environment["PYTHONPATH"]])}
             assert subprocess.check_output(audit, cwd=tmp_path, env=environment) == b"no differences found\n"
         finally:

@@ -359,7 +359,7 @@ def test_error_of_an_audit_is_masked(site: Site, monkeypatch: pytest.MonkeyPatch
     journal.open(site.path).close()
     monkeypatch.setitem(sys.modules, "audited", types.SimpleNamespace(app=site.app))
     monkeypatch.setattr(sys, "path", [*sys.path])
-    output = cli.run("audit", "--app", "audited:app", "--since", "25h").output
+    output = cli.run("audit", "providers", "audited:app", "--since", "25h").output
 
     assert "refused a user" in output
     assert MARKER not in output

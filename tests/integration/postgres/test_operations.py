@@ -30,28 +30,28 @@ def test_refused_entries_are_reported_retried_and_discarded(postgres_url: str) -
         j.drain()
         (registry := CollectorRegistry()).register(JournalCollector(j))
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 1
-    listed = run("outbox", postgres_url)
+    listed = run("store", "outbox", postgres_url)
     assert (listed.exit_code, listed.output.count("closed today")) == (1, 2)
     assert run_json("status", postgres_url)[0]["needs_operator"]
-    assert run("outbox", "discard", postgres_url, 1, 3).exit_code == 2
-    assert run("outbox", "retry", postgres_url, 1).exit_code == 0
-    assert run("outbox", "discard", postgres_url, 2).exit_code == 0
-    assert [(entry["op_id"], entry["reason"]) for entry in run_json("outbox", postgres_url)] == [("a", None)]
+    assert run("store", "outbox", "discard", postgres_url, 1, 3).exit_code == 2
+    assert run("store", "outbox", "retry", postgres_url, 1).exit_code == 0
+    assert run("store", "outbox", "discard", postgres_url, 2).exit_code == 0
+    assert [(entry["op_id"], entry["reason"]) for entry in run_json("store", "outbox", postgres_url)] == [("a", None)]
 
 
 def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_url: str) -> None:
     def send() -> str:
-        (owner,) = run_json("owners", postgres_url)
-        assert "is alive" in run("owners", "retire", postgres_url, owner["owner"]).output
+        (owner,) = run_json("store", "owners", postgres_url)
+        assert "is alive" in run("store", "owners", "retire", postgres_url, owner["owner"]).output
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
-        assert run("owners", "retire", postgres_url, owner["owner"]).exit_code == 0
+        assert run("store", "owners", "retire", postgres_url, owner["owner"]).exit_code == 0
         with journal.open(postgres_url) as other:
             other.effect("mail", run=lambda: "second")
         return "first"
 
     with journal.open(postgres_url) as j:
         j.effect("mail", run=send)
-        assert run_json("owners", postgres_url) == []
+        assert run_json("store", "owners", postgres_url) == []
     late = run("show", postgres_url, "mail").output.splitlines()[-1]
     assert "effect late" in late
     assert 'reason "accepted"  proof "first"' in late
@@ -61,8 +61,13 @@ def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_
     def send() -> str:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
         resolve = ("resolve", postgres_url, "mail", "--not-performed", "not found", "--reason", "checked")
-        assert "journal owners retire" in run(*resolve).stderr
-        assert run("owners", "retire", postgres_url, run_json("owners", postgres_url)[0]["owner"]).exit_code == 0
+        assert "journal store owners retire" in run(*resolve).stderr
+        assert (
+            run(
+                "store", "owners", "retire", postgres_url, run_json("store", "owners", postgres_url)[0]["owner"]
+            ).exit_code
+            == 0
+        )
         assert run(*resolve).exit_code == 0
         with journal.open(postgres_url) as other:
             other.effect("mail", run=lambda: "second")
@@ -74,7 +79,7 @@ def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_
     listed = run("effects", postgres_url, "--duplicates")
     assert (listed.exit_code, listed.output.split()[-2:]) == (1, ['"first"', '"second"'])
     assert run("effects", "acknowledge", postgres_url, "mail", "--reason", "apologized").exit_code == 0
-    assert [run(command, postgres_url).exit_code for command in ("status", "verify")] == [0, 0]
+    assert [run(*command.split(), postgres_url).exit_code for command in ("status", "store verify")] == [0, 0]
 
 
 @pytest.mark.parametrize("content", [b"junk", b"\xa1\xff", msgspec.msgpack.encode(["s", "bad", "", 1, b"{"])])
@@ -95,11 +100,13 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
         assert j.retry_refused(1)
         assert j.drain() == 0
         assert [each.op_id for each in j.read("s")] == ["good"]
-    for command in ("status", "outbox", "verify"):
-        assert run(command, postgres_url).exit_code == 1
-    assert "entry 1 is malformed" in run("verify", postgres_url).stdout
-    assert run("outbox", "discard", postgres_url, 1).exit_code == 0
-    assert [run(command, postgres_url).exit_code for command in ("status", "outbox", "verify")] == [0, 0, 0]
+    for command in ("status", "store outbox", "store verify"):
+        assert run(*command.split(), postgres_url).exit_code == 1
+    assert "entry 1 is malformed" in run("store", "verify", postgres_url).stdout
+    assert run("store", "outbox", "discard", postgres_url, 1).exit_code == 0
+    assert [
+        run(*command.split(), postgres_url).exit_code for command in ("status", "store outbox", "store verify")
+    ] == [0, 0, 0]
 
 
 def test_rebuild_advises_restoring_a_backup(postgres_url: str) -> None:
@@ -152,10 +159,10 @@ def test_views_match_the_jobs_of_an_app(postgres_url: str) -> None:
 
 def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
-        assert run("restore", "--mark", postgres_url).exit_code == 0
+        assert run("store", "restore", "--mark", postgres_url).exit_code == 0
         with pytest.raises(journal.EffectUnresolvedError, match="restored"):
             j.effect("mail", run=lambda: "sent")
-        assert run("confirm-restored", postgres_url, "--reason", "nothing was lost").exit_code == 0
+        assert run("store", "confirm-restored", postgres_url, "--reason", "nothing was lost").exit_code == 0
         assert j.effect("mail", run=lambda: "sent") == journal.Accepted("sent", "run")
 
 
@@ -168,7 +175,7 @@ def test_shop_moves_with_jobs_asleep_and_parked(postgres_url: str, tmp_path: Pat
         before = list(shop.app.jobs())
         assert [job.reason for job in before] == ["retries-exhausted", "sleep"]
         shop.stop()
-        assert run("move", tmp_path, postgres_url).exit_code == 0
+        assert run("store", "move", tmp_path, postgres_url).exit_code == 0
         shop.start(postgres_url)
         assert list(shop.app.jobs()) == before
 

@@ -55,7 +55,7 @@ def test_tombstones_survive_moves(new_postgres_url: Callable[[], str], tmp_path:
         mailer.run(name, f"mail:{name}")
     mailer.app.close()
 
-    assert [run("move", *locations[step : step + 2]).exit_code for step in (0, 1)] == [0, 0]
+    assert [run("store", "move", *locations[step : step + 2]).exit_code for step in (0, 1)] == [0, 0]
 
     with mailer.app.override(locations[-1]):
         for name in "ab":

@@ -80,7 +80,7 @@ def test_kills_and_a_move_repeat_no_effect(
         with journal.open(old_url, readonly=True) as old:
             assert list(old.unfinished())
         urls["d"] = with_schema(west, "d")
-        command = [sys.executable, "-m", "journal", "move", old_url, urls["d"]]
+        command = [sys.executable, "-m", "journal", "store", "move", old_url, urls["d"]]
         subprocess.run(command, check=True, capture_output=True)
         monkeypatch.setenv("JOURNAL_D", urls["d"])
 

@@ -111,7 +111,7 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
     sql(admin, f"CREATE ROLE service LOGIN PASSWORD '{PASSWORD}'")
 
     assert_rejected(url.replace(PASSWORD, PASSWORD + "3"), PermissionError, "password authentication failed")
-    assert_rejected(url, PermissionError, "journal migrate")
+    assert_rejected(url, PermissionError, "journal store migrate")
     assert not has_schema(admin)
 
     migrate(admin)
