@@ -288,8 +288,8 @@ def status(new_url: NewUrl, jobs: int = 100) -> Iterator[Count]:
         admin = Admin(app.journal)
         before = _statements(admin.status).total()
         app.recover()
-        if (stalled := admin.status().stalled) != jobs:
-            raise AssertionError(f"{stalled} effects are stalled instead of {jobs}")
+        if (parked := admin.status().to_retry) != jobs:
+            raise AssertionError(f"{parked} jobs are parked instead of {jobs}")
         yield Count(
             "Round trips of the status per failing job", (_statements(admin.status).total() - before) / jobs, 0.2
         )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import UTC, timedelta, tzinfo
 from functools import partial
 from typing import Any, Literal, TypeVar, Unpack
@@ -21,7 +22,7 @@ from journal._core.reports.search import check_id
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_bool, check_function, check_int, check_reason, nanoseconds
 from journal._support.sizes import ACTOR_BYTES_MAX, STREAM_BYTES_MAX
-from journal.errors import Key, NotPerformed
+from journal.errors import EffectConflictError, EffectInFlightError, Key, NotPerformed
 from journal.sync import Journal
 from journal.values import Accepted, LogEntry, Uncertain
 from journal.values.admin import (
@@ -117,6 +118,8 @@ class Admin:
 
         Groups of parked jobs come first, and larger groups come before smaller ones. Only the oldest 10,000 jobs are
         counted. To list every job of a group, even beyond that number, call `jobs(group=group.id)`.
+
+        A job that waits for an effect in `attention` is left out, because resolving the effect resumes it.
         """
         return failures.failure_groups(self._ctx.store)
 
@@ -162,11 +165,14 @@ class Admin:
     def attention(
         self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
     ) -> list[EffectDetail]:
-        """List the effects that need an operator, sorted by key.
+        """List the uncertain effects, sorted by key. Check each with its provider, and record the answer with `resolve`.
 
-        These are the uncertain effects, and the interrupted or failed ones that no worker will continue. Check each
-        with its provider, and record what happened with `resolve`. An effect is listed again if the result that you
-        recorded has the wrong type and has parked a job.
+        These may have happened, and no job or worker will find out. An effect that a parked job would continue after a
+        retry is not listed.
+
+        Two other cases need `resolve`, and are listed too. In one, the result that you recorded has the wrong type and
+        has parked a job. In the other, an interrupted direct call or a resend did not happen, and no caller is left to
+        repeat it; `EffectDetail.may_have_happened` is then `False`.
 
         Args:
             name: Only calls of the `@app.effect` function with this name.
@@ -422,6 +428,34 @@ class Admin:
         position = self._position_of(key, expected_position)
         steps = resolution.resolve(self._ctx, key, outcome, position, f"{reason} (by {actor})", resend=resend)
         self._act("resend" if resend else "resolve", steps, actor, reason, key=key)
+
+    def resolve_all(
+        self,
+        name: str,
+        positions: Iterable[int],
+        outcome: Accepted[Any] | Uncertain | NotPerformed,
+        *,
+        actor: str,
+        reason: str,
+        resend: bool = False,
+    ) -> Applied:
+        """Record one outcome for several uncertain effects of the `@app.effect` function called `name`.
+
+        Read `attention(name=name)` first, check those effects with the provider, and pass the `record.position` of
+        each in `positions`. The other arguments are those of `resolve`.
+
+        An effect is skipped if `attention` no longer lists it at that position, or if `resolve` refuses the outcome.
+        `Accepted` also skips an effect that is known not to have happened. If the call is interrupted, repeat it.
+        """
+        shown = {check_int(position, "each position") for position in positions}
+        changed = 0
+        for effect in self.attention(name=check_name(name, "name", STREAM_BYTES_MAX), limit=None):
+            key, position = effect.record.key, effect.record.position
+            if position in shown and (effect.may_have_happened or not isinstance(outcome, Accepted)):
+                with suppress(EffectConflictError, EffectInFlightError):
+                    self.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=position)
+                    changed += 1
+        return Applied(changed, len(shown) - changed)
 
     def check_resolve(
         self,

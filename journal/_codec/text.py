@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from typing import Final
+from typing import Any, Final
 
 from journal._codec.keys import key_text
 from journal._support.redaction import escape
@@ -11,6 +11,8 @@ from journal.errors import Key
 
 _QUOTED_PREFIXES: Final = ("[", '"', "(", "-")
 """A string with one of these prefixes is quoted, so that it is not mistaken for JSON or an option."""
+_ARGUMENTS_CHARS_MAX: Final = 80
+"""Enough for two UUIDs, and short enough for one line of a list."""
 _BILLION: Final = 1_000_000_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
@@ -21,6 +23,14 @@ def format_key(key: Key) -> str:
     if isinstance(key, str) and (not key.isprintable() or key.startswith(_QUOTED_PREFIXES)):
         text = json.dumps(key, ensure_ascii=False)
     return escape(text)
+
+
+def format_call(name: str, arguments: dict[str, Any] | None) -> str:
+    """Format a call as printable text, such as `mail(invoice=7)`. `arguments` is `None` if they are not stored."""
+    text = ", ".join(f"{each}={json.dumps(value, ensure_ascii=False)}" for each, value in (arguments or {}).items())
+    if arguments is None or len(text) > _ARGUMENTS_CHARS_MAX:
+        text = f"{text[:_ARGUMENTS_CHARS_MAX]}..."
+    return escape(f"{name}({text})")
 
 
 def format_time(nanoseconds: int) -> str:

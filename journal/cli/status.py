@@ -58,8 +58,8 @@ def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
         print("\nParked and retrying jobs (see `journal show EXAMPLE`, and `journal retry --all --group GROUP`)")
         columns = ("group", "jobs", "handler", "status", "reason", "effect", "example", "error")
         _print_list([_group_row(group) for group in groups], columns, limit)
-    if count := current.uncertain + current.stalled:
-        print(f"\nEffects: {current.uncertain:,} uncertain, {current.stalled:,} stalled (see `journal resolve`)")
+    if count := current.uncertain:
+        print(f"\nEffects: {current.uncertain:,} uncertain (see `journal resolve`)")
         print_effects(admin.attention(limit=limit))
         _print_omitted(count, limit)
     if current.duplicates:

@@ -50,7 +50,8 @@ _METRICS: Final = (
 _JOB_STATUSES: Final = ("pending", "running", "waiting", "parked")
 _STATUS_METRICS: Final = {
     "journal_needs_operator": ((), "1 if an operator is needed, otherwise 0."),
-    "journal_effects_needing_attention": (("cause",), "Uncertain or stalled effects that no operator has resolved."),
+    "journal_jobs_to_retry": ((), "Parked jobs to fix and retry, without those that wait for an uncertain effect."),
+    "journal_effects_to_check": ((), "Uncertain effects that an operator has to check with the provider."),
     "journal_jobs": (("handler", "status"), "Unfinished jobs."),
     "journal_jobs_failed": (("handler",), "Failed jobs that retention has not deleted."),
     "journal_backlog_age_seconds": (("handler",), "How long the oldest pending or overdue job has waited."),
@@ -144,8 +145,8 @@ def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
         yield "journal_schedule_late_seconds", [schedule.name], schedule.late_seconds
     for pause in status.pauses:
         yield "journal_pause_age_seconds", [pause.kind, pause.name], max(status.at - pause.at, 0) / 1e9
-    for cause in ("uncertain", "stalled"):
-        yield "journal_effects_needing_attention", [cause], getattr(status, cause)
+    yield "journal_jobs_to_retry", [], status.to_retry
+    yield "journal_effects_to_check", [], status.uncertain
     for handler in status.handlers:
         for name in _JOB_STATUSES:
             yield "journal_jobs", [handler.name, name], getattr(handler, name)

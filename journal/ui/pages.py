@@ -35,20 +35,15 @@ def overview(admin: Admin, query: Fields, status: Status) -> Values:
     period = query.get("period", "1h")
     if period not in _PERIODS:
         raise ValueError(f"period must be one of {', '.join(_PERIODS)}, not {period!r}")
-    attention = admin.attention(limit=_OVERVIEW_ROWS) if status.uncertain or status.stalled else []
+    attention = admin.attention(limit=_OVERVIEW_ROWS) if status.uncertain else []
     return {
         "groups": admin.failures(),
-        "effects": [each for each in attention if not _waits_for_retry(each)],
+        "effects": attention,
         "duplicates": admin.duplicates()[:_OVERVIEW_ROWS] if status.duplicates else [],
         "activity": admin.activity(_PERIODS[period], points=30),
         "periods": _PERIODS,
         "period": period,
     }
-
-
-def _waits_for_retry(effect: EffectDetail) -> bool:
-    """Return whether a retry of its job would continue an effect. The job's group then stands for it."""
-    return any(job.reason == "retries-exhausted" and job.key == effect.record.key for job in effect.jobs)
 
 
 def from_status(_admin: Admin, _query: Fields, _status: Status) -> Values:
@@ -155,7 +150,7 @@ def search(admin: Admin, query: Fields, status: Status) -> Values:
         with contextlib.suppress(ValueError):  # The text may be too long for this filter.
             if (page := admin.jobs(**filters, limit=_SEARCH_ROWS)).jobs:
                 results.append((name, value, page))
-    found = _search_effects(admin, query, text, has_attention=bool(status.uncertain or status.stalled))
+    found = _search_effects(admin, query, text, has_attention=bool(status.uncertain))
     return {"results": results, "effects": found[:_PAGE_ROWS], "has_more": len(found) > _PAGE_ROWS}
 
 

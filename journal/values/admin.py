@@ -102,11 +102,11 @@ class Preview(msgspec.Struct, _Response, frozen=True):
 
 
 class Applied(msgspec.Struct, _Response, frozen=True):
-    """The result of `Admin.apply`, which retries or cancels many jobs at once.
+    """The result of `Admin.apply` or `Admin.resolve_all`, which change many jobs or effects at once.
 
     Attributes:
-        changed: The number of jobs that were retried or cancelled.
-        skipped: The number that were left alone, because they had changed since `Admin.preview` selected them.
+        changed: The number of jobs that were retried or cancelled, or of effects that were resolved.
+        skipped: The number that were left alone, for example because they had changed since they were selected.
     """
 
     changed: int
@@ -166,11 +166,15 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
         worker: `<host>:<process ID>` while an attempt is running, and otherwise `None`.
         record: The effect's state, such as whether it happened and its result.
         arguments: The arguments of the call, by name.
+        call: The call as short text, such as `mail(invoice=7)`. If the effect has no `name`, this is its key.
+        may_have_happened: `False` if the effect is known not to have happened.
     """
 
     record: EffectRecord
     name: str | None
     arguments: dict[str, Any] | None
+    call: str
+    may_have_happened: bool
     jobs: list[JobInfo]
     stream: str | None
     op_id: str | None
@@ -406,17 +410,16 @@ class Status(msgspec.Struct, _Response, frozen=True):
     Attributes:
         at: When the overview was made, in nanoseconds since the Unix epoch.
         head: The number of the journal's newest record.
-        needs_operator: Whether any of `parked`, `uncertain`, `stalled`, `abandoned`, `duplicates`, `refused`,
+        needs_operator: Whether any of `to_retry`, `uncertain`, `abandoned`, `duplicates`, `refused`,
             `restore` and `is_full` is set, or a schedule has `is_ahead` or `blocked_by`.
         pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
         waiting: The number of jobs that wait for something else, such as a time, a message or a retry.
-        parked: The number of jobs that need an operator.
+        parked: The number of parked jobs, including those that wait for an effect in `uncertain`.
         backlog_seconds: How long the oldest work that is ready to run has waited, or 0 if there is none.
-        uncertain: The number of effects that may or may not have happened, and that no operator has resolved.
-        stalled: The number of interrupted or failed effects that no worker will continue. An `@app.effect` call that
-            certainly did not happen is left out if its caller received the error. It counts if there was no caller to
-            receive it, as when an operator asked to send the effect again and that attempt failed.
+        to_retry: The number of parked jobs to fix and retry. It leaves out those that wait for an effect in
+            `uncertain`, so that each problem is counted once. `Admin.failures` groups them.
+        uncertain: The number of effects to check with their providers. `Admin.attention` lists them.
         abandoned: The number of running jobs whose process has died or stopped responding, and whose handler has no
             other worker.
         outbox: The number of jobs and messages that were sent with `connection=`, and that still wait in the outbox
@@ -447,8 +450,8 @@ class Status(msgspec.Struct, _Response, frozen=True):
     waiting: int
     parked: int
     backlog_seconds: float
+    to_retry: int
     uncertain: int
-    stalled: int
     abandoned: int
     outbox: int
     outbox_seconds: float

@@ -115,7 +115,7 @@ def test_retire_cancels_the_backlog(mailer: Mailer, command: Command) -> None:
 def test_path_overrides_the_environment(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JOURNAL_URL", "elsewhere")
     (status,) = run_json("status", path)
-    assert (status["uncertain"], status["stalled"]) == (1, 1)
+    assert status["uncertain"] == 2
 
 
 def test_show_finds_an_operation_without_a_handler(path: Path) -> None:

@@ -3,10 +3,12 @@
 import contextlib
 import subprocess
 import sys
-from collections.abc import Iterator
+import threading
+from collections.abc import Collection, Iterator
 from datetime import datetime
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import pytest
 from msgspec.structs import replace
@@ -114,6 +116,106 @@ class Collector:
 
     def statuses(self) -> dict[str, str]:
         return {job.id: job.status for job in self.app.jobs(handler="collect")}
+
+
+class Outage:
+    """A bank has answered 503 to 100 transfers, and a mailer 504 to 24 mails. A real HTTP server plays both.
+
+    The jobs `pay-0` to `pay-99` of `pay` are parked at the idempotent effect `transfer`. The jobs `remind-0` to
+    `remind-23` of `remind` are parked at `mail`, which is uncertain. Both providers work again. Use it in a `with` block.
+
+    Args:
+        lost: The invoices whose mails the mailer dropped. It delivered the others before it answered 504.
+
+    Attributes:
+        transfers: The invoice of each transfer that the bank has made. It ignores a repeated idempotency key.
+        mails: The invoice of each mail that was delivered.
+    """
+
+    TRANSFERS, MAILS = 100, 24
+
+    def __init__(self, location: Any, lost: Collection[int] = ()) -> None:
+        self.location, self.lost = location, lost
+        self.app = App(location)
+        self.transfers: list[int] = []
+        self.mails: list[int] = []
+        self._keys: set[str] = set()
+        self._is_down = True
+        self._stack = contextlib.ExitStack()
+
+    def __enter__(self) -> Self:
+        import httpx
+
+        from journal.contrib import http
+
+        client = self._stack.enter_context(httpx.Client(base_url=self._serve(), trust_env=False))
+        self._stack.callback(self.app.close)
+
+        @self.app.effect(idempotent=True, retry=Retry(1))
+        def transfer(invoice: int) -> None:
+            http.send(client, client.build_request("POST", f"/transfers/{invoice}"))
+
+        @self.app.effect(grace=0)
+        def mail(invoice: int) -> None:
+            http.send(client, client.build_request("POST", f"/mails/{invoice}"))
+
+        @self.app.handler
+        def pay(invoice: int) -> str:
+            transfer(invoice)
+            return "paid"
+
+        @self.app.handler
+        def remind(invoice: int) -> None:
+            mail(invoice)
+
+        pay.submit_all((f"pay-{number}", number) for number in range(self.TRANSFERS))
+        remind.submit_all((f"remind-{number}", number) for number in range(self.MAILS))
+        self.app.recover()
+        self._is_down = False
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def assert_cleared(self) -> None:
+        """Run the jobs, and check that no operator is needed and that each transfer and mail happened once."""
+        self.app.recover()
+        assert not Admin(self.app.journal).status().needs_operator
+        assert sorted(self.transfers) == list(range(self.TRANSFERS))
+        assert sorted(self.mails) == list(range(self.MAILS))
+
+    def _answer(self, kind: str, invoice: int, key: str) -> int:
+        if kind == "mails":
+            if not (self._is_down and invoice in self.lost):
+                self.mails.append(invoice)
+            return 504 if self._is_down else 200
+        if self._is_down:
+            return 503
+        if key not in self._keys:
+            self._keys.add(key)
+            self.transfers.append(invoice)
+        return 200
+
+    def _serve(self) -> str:
+        answer = self._answer
+
+        class Provider(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                _, kind, invoice = self.path.split("/")
+                self.send_response(answer(kind, int(invoice), self.headers["Idempotency-Key"]))
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+            def log_message(self, *_: Any) -> None:
+                pass
+
+        class Server(ThreadingHTTPServer):
+            request_queue_size = 128
+
+        server = self._stack.enter_context(Server(("127.0.0.1", 0), Provider))
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        self._stack.callback(server.shutdown)
+        return f"http://127.0.0.1:{server.server_port}"
 
 
 def abandon_job(path: Path) -> None:

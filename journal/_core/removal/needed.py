@@ -48,11 +48,19 @@ def is_unsettled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Ro
     return is_unseen or ledger.is_open(state)
 
 
-def is_stalled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]]) -> bool:
-    """Return whether an effect is unsettled, and no job or worker will continue it."""
-    is_due = any(call.due_at is not None for call in calls)
-    has_job = any(job.record.status in ("pending", "running", "waiting") for job in jobs)
-    return not is_due and not has_job and is_unsettled(state, calls, jobs)
+def needs_operator(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]]) -> bool:
+    """Return whether an effect is unsettled, and no job or worker will continue it.
+
+    An effect that did not happen needs an operator only if it is an app's, and no caller has received that outcome.
+    """
+    if any(call.due_at is not None for call in calls) or any(will_continue(job.record) for job in jobs):
+        return False
+    return is_unsettled(state, calls, jobs) and (bool(calls) or ledger.is_open(state))
+
+
+def will_continue(job: JobRecord) -> bool:
+    """Return whether a job will settle the effects that it has begun, by itself or once it is retried."""
+    return job.status in records.UNFINISHED and job.reason != "uncertain"
 
 
 def has_pending_outcome(late_events: Iterable[Row[EffectEntry]]) -> bool:

@@ -11,8 +11,9 @@ from typing import Any, Final
 
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._codec.payloads import decode_json
+from journal._codec.text import format_call, format_key
 from journal._core import tombstones
-from journal._core.effects.ledger import is_open, read_state, record_of
+from journal._core.effects.ledger import may_have_happened, read_state, record_of
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
@@ -25,6 +26,7 @@ from journal._core.validation import check_int
 from journal._format import job_index as keys
 from journal._format.job_index import EVENTS, JOBS, Topic
 from journal._format.records import (
+    ACCEPTED,
     ERASED,
     INTENT,
     STATUSES,
@@ -64,65 +66,49 @@ def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit:
     """Return the effects that need an operator. See `Admin.attention`."""
     limit = None if limit is None else check_int(limit, "limit", 1)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
-    states = sorted(chain(needing_attention(store), _needing_correction(store)), key=lambda state: state.record.key)
+    states = sorted(needing_attention(store)[0], key=lambda state: state.record.key)
     found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
     return list(islice((effect for effect in found if name in (None, effect.name)), limit))
 
 
-def needing_attention(store: Store) -> Iterator[Row]:
-    """Yield the state of each uncertain or stalled effect."""
+def needing_attention(store: Store) -> tuple[list[Row[EffectEntry]], list[JobRecord]]:
+    """Return the states of the effects that an operator has to resolve, and the parked jobs that wait for them."""
     blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
-    retried = {job.effect for job in blocked if job.status == "waiting"}
-    # An outage leaves many of these. No other job calls them, so their callers need not be read.
-    exhausted = {job.effect for job in blocked if job.reason == "retries-exhausted" and _has_own_effect(job)}
+    # An outage leaves many of these, so their callers are not read.
+    continued = {job.effect for job in blocked if needed.will_continue(job)}
     is_alive = cache(partial(job_reading.is_alive, store))
-    undecided = []
+    found, undecided = list(_needing_correction(store, blocked)), []
     for state in checked(chain(scan_all(store, UNRESOLVED), scan_all(store, OPEN))):
         entry = state.record
         if entry.phase is UNCERTAIN:
-            yield state
-        elif entry.key in retried or (entry.phase is INTENT and is_alive(entry.owner)):
-            continue
-        elif entry.key in exhausted:
-            if is_open(state):
-                yield state
-        else:
+            found.append(state)
+        elif entry.key not in continued and not (entry.phase is INTENT and is_alive(entry.owner)):
             undecided.append(state)
-    for start in range(0, len(undecided), PAGE_RECORDS):
-        yield from _stalled(store, undecided[start : start + PAGE_RECORDS])
+    found += [state for state, calls, jobs in _callers(store, undecided) if needed.needs_operator(state, calls, jobs)]
+    listed = {state.record.key for state in found}
+    return found, [job for job in blocked if job.status == "parked" and job.effect in listed]
 
 
-def _stalled(reader: Reader, states: list[Row[EffectEntry]]) -> Iterator[Row]:
-    """Yield the states of those effects that are stalled. They share the reads of their calls and jobs."""
-    prefixes = [keys.CALLERS + keys.callee_key("effect", state.record.key) for state in states]
-    groups = reader.locate([(prefix, prefix_end(prefix)) for prefix in prefixes], _CALLERS_MAX)
-    calls = {key: row for key, row in job_reading.get_all(reader, chain(*groups)).items() if row}
-    jobs = job_reading.get_all(reader, [JOBS + row.record.job for row in calls.values() if row.record.job])
-    for state, group in zip(states, groups, strict=True):
-        rows = [calls[key] for key in group if key in calls]
-        callers = [job for row in rows if (job := jobs.get(JOBS + row.record.job))]
-        if needed.is_stalled(state, [row.record for row in newest_first(rows)], callers):
-            yield state
-
-
-def _needing_correction(store: Store) -> Iterator[Row]:
+def _needing_correction(reader: Reader, blocked: list[JobRecord]) -> Iterator[Row]:
     """Yield the state of each effect for which an operator gave a result that has parked a job."""
-    blocked = (row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION)))
     effect_keys = {job.effect for job in blocked if job.effect and job.reason == "code-changed"}
-    for state in job_reading.read_effects(store, list(effect_keys)):
-        if state is not None and state.record.via is VIA_RESOLVE:
+    for state in job_reading.read_effects(reader, list(effect_keys)):
+        if state is not None and state.record.via is VIA_RESOLVE and state.record.phase is ACCEPTED:
             yield state
 
 
-def _has_own_effect(job: JobRecord) -> bool:
-    """Return whether the key of the effect that blocks a job is in the job's own scope."""
-    return has_prefix(job.effect or b"", encode_prefix((job.handler, job.epoch, job.op_id)))
-
-
-def _callers(reader: Reader, encoded_key: bytes) -> tuple[list[CallRecord], list[Row]]:
-    rows = list(islice(job_reading.read_callers(reader, "effect", encoded_key), _CALLERS_MAX))
-    jobs = reader.get([JOBS + row.record.job for row in rows if row.record.job])
-    return [row.record for row in newest_first(rows)], list(filter(None, jobs))
+def _callers(reader: Reader, states: list[Row]) -> Iterator[tuple[Row, list[CallRecord], list[Row[JobRecord]]]]:
+    """Yield each effect's state with its calls, newest first, and their jobs. A page of effects shares its reads."""
+    for start in range(0, len(states), PAGE_RECORDS):
+        page = states[start : start + PAGE_RECORDS]
+        prefixes = [keys.CALLERS + keys.callee_key("effect", state.record.key) for state in page]
+        groups = reader.locate([(prefix, prefix_end(prefix)) for prefix in prefixes], _CALLERS_MAX)
+        calls = {key: row for key, row in job_reading.get_all(reader, chain(*groups)).items() if row}
+        jobs = job_reading.get_all(reader, [JOBS + row.record.job for row in calls.values() if row.record.job])
+        for state, group in zip(page, groups, strict=True):
+            rows = [calls[key] for key in group if key in calls]
+            callers = [job for row in rows if (job := jobs.get(JOBS + row.record.job))]
+            yield state, [row.record for row in newest_first(rows)], callers
 
 
 def effect(store: Store, key: Any) -> EffectDetail | None:
@@ -134,14 +120,17 @@ def effect(store: Store, key: Any) -> EffectDetail | None:
 def effect_detail(store: Store, state: Row) -> EffectDetail:
     """Return the details of the effect whose last event is `state`."""
     record: Any = record_of(state)
-    calls, jobs = _callers(store, state.record.key)
+    _, calls, jobs = next(_callers(store, [state]))
     position = jobs[0].record.operation if jobs else state.record.operation
     operation: Any = _read_operation(store, position or operation_in_key(store, state.record.key))
     is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
+    arguments = next((decode_json(call.arguments) for call in calls if call.arguments), None)
     return EffectDetail(
         record=record,
         name=calls[0].name if calls else None,
-        arguments=next((decode_json(call.arguments) for call in calls if call.arguments), None),
+        arguments=arguments,
+        call=format_call(calls[0].name, arguments) if calls else format_key(record.key),
+        may_have_happened=may_have_happened(state.record),
         jobs=list(map(info_of, jobs)),
         stream=operation and operation.record.stream,
         op_id=operation and operation.record.op_id,

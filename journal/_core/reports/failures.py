@@ -7,9 +7,10 @@ from itertools import islice
 from typing import Final
 
 from journal._codec.keys import decode_key
-from journal._format.job_index import FAILING
+from journal._core.reports.details import needing_attention
+from journal._format.job_index import FAILING, key_of
 from journal._format.records import JobRecord
-from journal._store import Reader, digest, encode, prefix_end, scan_valid
+from journal._store import Store, digest, encode, prefix_end, scan_valid
 from journal.values.admin import FailureGroup
 
 FAILING_JOBS_MAX: Final = 10_000
@@ -21,11 +22,13 @@ _VARYING: Final = re.compile(r"[\d@]|_[a-z]*[A-Z][A-Z]*[a-z]")
 """Marks a word as a number, an address or an ID such as `req_xKqTfb`."""
 
 
-def failure_groups(reader: Reader) -> list[FailureGroup]:
+def failure_groups(store: Store) -> list[FailureGroup]:
     """Return the groups of parked jobs, and then the others, each with the largest first. See `Admin.failures`."""
     groups: dict[str, list[JobRecord]] = {}
-    for row in islice(scan_valid(reader, FAILING, prefix_end(FAILING)), FAILING_JOBS_MAX):
-        groups.setdefault(group_of(row.record), []).append(row.record)
+    held = set(map(key_of, needing_attention(store)[1]))
+    failing = (row.record for row in scan_valid(store, FAILING, prefix_end(FAILING)) if key_of(row.record) not in held)
+    for job in islice(failing, FAILING_JOBS_MAX):
+        groups.setdefault(group_of(job), []).append(job)
     found = [_summarize(group, jobs) for group, jobs in groups.items()]
     return sorted(found, key=lambda group: (group.status != "parked", -group.count))
 

@@ -21,7 +21,7 @@ from journal._core.reports.details import effect_detail, needing_attention
 from journal._core.reports.flow_control import FindZone, limit_statuses, schedule_statuses
 from journal._format import job_index as keys
 from journal._format.job_index import FINISH_TIMES, status_prefix
-from journal._format.records import ERASED, INTENT, STATUSES, UNCERTAIN, UNFINISHED, HandlerRow, JobRecord, WorkerRow
+from journal._format.records import ERASED, INTENT, STATUSES, UNFINISHED, HandlerRow, JobRecord, WorkerRow
 from journal._store import (
     OPEN,
     OUTBOX,
@@ -49,7 +49,7 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
     workers = _workers(store, listed)
     handlers = _handler_statuses(store, read_handlers(store), now)
     counts = {name: sum(getattr(handler, name) for handler in handlers) for name in UNFINISHED}
-    phases = [state.record.phase for state in needing_attention(store)]
+    uncertain, held = needing_attention(store)
     first_entries = [outbox.entry_of(row) for row in job_reading.first_rows(store, OUTBOX, 1)]
     ages = [(now - entry.at) / 1e9 for entry in first_entries if not entry.reason]  # A malformed one has no time.
     duplicates = sum(1 for _ in late_outcomes.read_duplicates(store))
@@ -68,11 +68,11 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         at=now,
         head=head,
         needs_operator=bool(
-            counts["parked"] or abandoned or phases or duplicates or refused or restore or is_full or ahead
+            counts["parked"] or abandoned or uncertain or duplicates or refused or restore or is_full or ahead
         ),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
-        uncertain=phases.count(UNCERTAIN),
-        stalled=len(phases) - phases.count(UNCERTAIN),
+        to_retry=max(counts["parked"] - len(held), 0),  # A job can be parked between the two reads.
+        uncertain=len(uncertain),
         abandoned=abandoned,
         outbox=store.count(OUTBOX),
         outbox_seconds=max([0.0, *ages]),

@@ -46,7 +46,7 @@ def test_failure_needs_an_operator_only_while_its_job_is_parked(mailer: Mailer) 
     assert not mailer.admin.status().needs_operator
     mailer.recover(1, ConnectionRefusedError)
     status = mailer.admin.status()
-    assert (status.needs_operator, status.parked, status.stalled) == (True, 1, 0)
+    assert (status.needs_operator, status.to_retry, status.uncertain) == (True, 1, 0)
     for action in (mailer.admin.retry, mailer.admin.cancel):
         assert action("fulfil", "a", **BY)
         assert not mailer.admin.status().needs_operator
@@ -60,7 +60,7 @@ def test_attention_lists_low_level_effects_until_they_are_resolved() -> None:
         leave_uncertain(j, key)
         leave_open(j, "open")
         leave_failed(j, "failed")
-        assert j.run_effect("running", lambda: admin.status().stalled) == 2
+        assert j.run_effect("running", lambda: admin.status().uncertain) == 2
         assert [(each.op_id, each.operation) for each in admin.attention(prefix=("orders",))] == [("7", {"to": "bob"})]
         assert [each.record.key for each in admin.attention(after="failed", limit=1)] == ["open"]
         for effect in admin.attention():

@@ -38,9 +38,10 @@ def test_errors_that_differ_only_in_ids_form_one_group(collector: Collector) -> 
 
     assert [(each.count, each.status, each.reason, each.effect, each.example) for each in groups] == [
         (3, "parked", "retries-exhausted", "charge", "7"),
-        (2, "parked", "uncertain", "charge", "lost"),
         (1, "waiting", "retry", "charge", "again"),
     ]
+    status = collector.admin.status()
+    assert (status.parked, status.to_retry, status.uncertain) == (5, 3, 2)
     assert groups[0].error == "ConnectionError: the provider is down (invoice 7)"
     assert [job.id for job in collector.admin.jobs(group=groups[0].id).jobs] == ["nine", "in_8", "7"]
 

@@ -63,7 +63,9 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
         "effects_uncertain": 0,
         "steps": 1,
         "outbox_age_seconds": 0,
-        "needs_operator": 1,
+        "needs_operator": 0,
+        "jobs_to_retry": 0,
+        "effects_to_check": 0,
         "jobs_overdue": 0,
         "known_duplicates": 0,
         "oldest_call_age_seconds": 0,
@@ -171,7 +173,7 @@ def test_metrics_show_the_backlog_and_what_needs_attention(mailer: Mailer) -> No
 
     assert registry.get_sample_value("journal_backlog_age_seconds", path | {"handler": "fulfil"}) == 90
     assert registry.get_sample_value("journal_jobs", path | {"handler": "fulfil", "status": "parked"}) == 1
-    assert registry.get_sample_value("journal_effects_needing_attention", path | {"cause": "uncertain"}) == 1
+    assert registry.get_sample_value("journal_effects_to_check", path) == 1
 
 
 @pytest.mark.postgres
