@@ -5,6 +5,7 @@
     branches     keeps the tasks and threads of a replay on the recorded path, and in the recorded order
     matching     gives each call of an effect or step its key, and finds the recorded call that it repeats
     path         parks a job whose replay has left that path
+    cancellation chooses the call that raises `Cancelled`
     recording    writes the record of a call; in a job, only while the claim is valid
     blocking     the one way in which a call waits; the job is suspended once every branch is blocked
     retries      counts attempts, schedules the next one, and holds what all calls of effects share

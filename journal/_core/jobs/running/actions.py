@@ -10,8 +10,9 @@ from journal._core.jobs.changes import messages
 from journal._core.jobs.changes.actions import Decide
 from journal._core.jobs.model.reading import JobName
 from journal._core.jobs.running.branches import OpenCall, call_id
+from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_cancelled, check_path, describe_call, reject_changed_value
+from journal._core.jobs.running.path import check_path, describe_call, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.requests import Steps
 from journal._format.records import CallKind, MessageRecord

@@ -10,8 +10,9 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait
+from journal._core.jobs.running.cancellation import offer_cancellation
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import diverge, offer_cancellation
+from journal._core.jobs.running.path import diverge
 from journal._core.requests import Block, LetTasksRun, Read, Steps, Suspended
 from journal._format.job_index import JOBS, Topic
 from journal._store import Reader

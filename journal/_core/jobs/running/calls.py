@@ -15,6 +15,7 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id, first_position
+from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.history import may_have_acted
 from journal._core.jobs.running.matching import Identity, digests_of
@@ -73,6 +74,7 @@ class EffectInJob(AppCall):
         self._open_call.use = earlier_uses + 1
         self._open_call.is_protected = has_outcome or earlier_uses > 0 or execution.history.may_have_happened(record)
         yield from execution.reach(self._open_call, record)
+        yield from check_cancelled(execution, self._open_call, record)
         yield from check_call(execution, self._open_call, self.spec, record, self._identity)
         yield from execution.take_turn(self._open_call, record)
         return (yield from execution.recorder.pinning_pruned(record, partial(self._result, earlier_uses)))

@@ -20,7 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from journal import errors
-from journal._codec.keys import decode_key, encode_key
+from journal._codec.keys import decode_key
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.branches import QUIET_SECONDS, CallId, Missing, OpenCall, call_id, first_position
@@ -29,7 +29,6 @@ from journal._core.jobs.running.matching import Identity
 from journal._core.jobs.running.retries import back_off, fail
 from journal._core.requests import Block, LetTasksRun, Pause, Steps, Suspended
 from journal._format.records import AS_NEW, CallRecord, Divergence
-from journal._store import digest
 from journal._support.redaction import are_different_secrets, error_text
 
 _RENAMES_MAX: Final = 4
@@ -51,7 +50,6 @@ def check_call(
     execution: Execution, open_call: OpenCall, spec: CallSpec, call: CallRecord, identity: Identity | None
 ) -> Steps[None]:
     """Park the job unless it may make a call of an effect or step. `identity` is `None` with `once_per`."""
-    yield from check_cancelled(execution, open_call, call)
     known = execution.history.record_of(call)
     if known and known.changed_arguments and known.generation == execution.job.generation:
         raise reject_changed_argument(execution, spec, known.changed_arguments)
@@ -149,7 +147,7 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
 
     The effects that did not happen and were not reached are marked as skipped, so that they count as new again.
     """
-    yield from _reach_required(execution, open_call, action, call)
+    yield from reach_required(execution, open_call, action, call)
     for name, row in execution.replay.skippable.copy().items():
         # Code that has no call of `patched` here is running the job, as after a rollback.
         is_bypassed_patch = open_call.is_main and row.record.is_main
@@ -180,77 +178,6 @@ def count_renames(execution: Execution, call: CallRecord) -> CallRecord:
         )
         raise execution.park("error", error)
     return replace(call, runs=renames, generation=generation)
-
-
-def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
-    """Raise `Cancelled` from a call that raised it before, or from the first new call of a job that has to clean up.
-
-    A call that has its outcome or may have happened never raises it. A recorded wait does so in `offer_cancellation`.
-    While the handler handles an exception, only a wait raises it, because any other call may be undoing an effect.
-    """
-    if execution.job.cancellation is None:
-        return
-    history, may_be_cleanup = execution.history, execution.is_cancelled
-    number = execution.count_use(("cleanup", call_id(call)))
-    key = encode_key((call.kind, digest(call.key).hex(), number))
-    cleanup = execution.new_call(open_call, "cleanup", key, call.name)
-    if history.record_of(cleanup):
-        open_call.is_protected = True
-        yield from _raise_cancelled(execution, open_call, cleanup)
-    if may_be_cleanup:
-        return
-    known = history.record_of(call)
-    if history.cleanup and known is None:  # It was not made before the cancellation, which has to come first.
-        yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
-    if call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
-        return
-    if open_call.handles_error and call.kind != "wait":
-        return
-    open_call.cleanup = cleanup
-    if known is None or call.kind != "wait":
-        yield from offer_cancellation(execution, open_call)
-
-
-def offer_cancellation(execution: Execution, open_call: OpenCall) -> Steps[None]:
-    """Raise `Cancelled` if the job has to clean up, and this call may raise it."""
-    if open_call.cleanup is not None:
-        yield from _raise_cancelled(execution, open_call, open_call.cleanup)
-
-
-def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRecord) -> Steps[None]:
-    """Let the handler see all that happened before its cleanup. Then raise `Cancelled`.
-
-    If another call raises it first, this one waits until nothing else is left to do. So a `TaskGroup` cancels it
-    instead, and does not interrupt one branch's cleanup because that of another has ended.
-    """
-    replay, history, name = execution.replay, execution.history, call_id(cleanup)
-    is_new = history.record_of(cleanup) is None
-
-    def goes_first(other: OpenCall) -> bool:
-        # An open effect may yet turn out to be uncertain. The handler's own task is the best place to raise.
-        is_recorded = other.call is not None and other.cleanup is None
-        return not execution.is_cancelled and (is_recorded or other.is_main)
-
-    if is_new and history.cleanup:
-        yield from replay.wait_until_last(open_call)
-    yield from replay.catch_up(open_call, name)
-    yield from _reach_required(execution, open_call, "clean up", until=name)
-    if is_new:
-        yield from replay.wait_for_calls(open_call, goes_first)
-    yield from replay.take_turn(open_call, replay.outcomes.get(name, (math.inf, math.inf, 0)))
-    execution.check()
-    if not open_call.is_cancelled and execution.count_use(errors.Cancelled) and is_new:
-        yield from replay.wait_until_last(open_call)
-    if open_call.is_cancelled and is_new:
-        replay.give_way(open_call)
-        return
-    open_call.is_protected = True  # From here on, cancelling the task must not hide the exception.
-    open_call.call = None
-    if is_new:
-        yield from execution.recorder.record(cleanup, answer=())
-    replay.reach(name)
-    execution.is_cancelled = True
-    raise errors.Cancelled(execution.job.cancellation and execution.job.cancellation.reason)
 
 
 def diverge(execution: Execution, action: str, missing: Missing, call: CallRecord | None = None) -> Suspended:
@@ -327,11 +254,11 @@ def conclude(execution: Execution, open_call: OpenCall, failure: BaseException |
         action = f"end the job with {error_text(failure, execution.ctx.redact)}"
         execution.history.require_effects(execution.replay)
     while (yield from _wait_for_branches(execution, open_call)) or execution.replay.required:
-        yield from _reach_required(execution, open_call, action)
+        yield from reach_required(execution, open_call, action)
     yield from execution.recorder.save_notes(open_call, list(execution.recorder.notes.copy().values()))
 
 
-def _reach_required(
+def reach_required(
     execution: Execution, open_call: OpenCall, action: str, call: CallRecord | None = None, until: CallId | None = None
 ) -> Steps[None]:
     """Wait until the execution has reached the required calls, or those before `until`. Otherwise park the job."""

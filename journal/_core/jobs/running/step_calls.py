@@ -11,6 +11,7 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.blocking import block_delayed
 from journal._core.jobs.running.branches import OpenCall, call_id
+from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.matching import Identity, digests_of
 from journal._core.jobs.running.path import check_call
@@ -59,6 +60,7 @@ class StepInJob:
         execution = self._execution
         is_first = execution.count_use(call_id(self._record)) == 0
         yield from execution.reach(self._open_call, self._record)
+        yield from check_cancelled(execution, self._open_call, self._record)
         yield from check_call(execution, self._open_call, self._spec, self._record, self._identity)
         yield from execution.take_turn(self._open_call, self._record)
         return (yield from execution.recorder.pinning_pruned(self._record, partial(self._result, is_first)))

@@ -17,8 +17,9 @@ from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.jobs.model.states import combine
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.branches import OpenCall, call_id
+from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_cancelled, check_path, reject_changed_value
+from journal._core.jobs.running.path import check_path, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.log import append
 from journal._core.log.hooks import Hooks

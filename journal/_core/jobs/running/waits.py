@@ -19,8 +19,9 @@ from journal._core.jobs.model.states import supersede
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
+from journal._core.jobs.running.cancellation import check_cancelled, offer_cancellation
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_cancelled, check_new_wait, count_renames, diverge, offer_cancellation
+from journal._core.jobs.running.path import check_new_wait, count_renames, diverge
 from journal._core.jobs.running.recording import Update
 from journal._core.log.restores import last_restore
 from journal._core.requests import Read, Steps
