@@ -7,7 +7,6 @@ import contextlib
 import functools
 import inspect
 import os
-import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
@@ -25,6 +24,7 @@ from journal._store import digest
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
+from journal.app.cleanups import Cleanup
 from journal.app.discards import current_branch
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
@@ -157,7 +157,7 @@ class JobScope(msgspec.Struct):
             is_async=is_async,
             can_block=is_async or task is None,
             started_at=self.session.ctx.monotonic(),
-            handles_error=self.all_tasks.handles_error(task),
+            is_cleaning_up=self.all_tasks.is_cleaning_up(task),
             timeouts=enclosing_timeouts(),
         )
 
@@ -222,7 +222,8 @@ def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:
 def enter_job(scope: JobScope) -> None:
     """Make the current task or thread that of a handler. The worker gives each execution its own context."""
     scope.main = current_task() or threading.get_ident()
-    scope.all_tasks.outer_error = sys.exception()
+    if scope.execution.job.cancellation is not None:
+        scope.all_tasks.cleanup = Cleanup()
     _current.set(scope)
     start_hiding()
 

@@ -16,12 +16,12 @@ from journal._core.jobs.running.execution import Execution
 class Branch:
     """A task or thread that an async handler has started. Its result stands for its last call, and for later branches.
 
-    The handler's code in the branch has seen the outcomes of the earlier calls. `handles_error` is whether the branch
-    was started while the handler was handling an exception. `is_cancelled` is whether its task was asked to stop.
+    The handler's code in the branch has seen the outcomes of the earlier calls. `is_cleaning_up` is whether the branch
+    was started while the handler was cleaning up. `is_cancelled` is whether its task was asked to stop.
     """
 
-    def __init__(self, parent: Branch | None, *, handles_error: bool) -> None:
-        self.handles_error = handles_error
+    def __init__(self, parent: Branch | None, *, is_cleaning_up: bool) -> None:
+        self.is_cleaning_up = is_cleaning_up
         self.is_cancelled = False
         self._last: tuple[Execution, OpenCall] | None = None
         self._children: list[Branch] = []

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import contextvars
+import inspect
 import subprocess
 import sys
 import threading
@@ -346,12 +347,101 @@ def test_job_is_cancelled_although_its_worker_runs_in_an_except_block(path: Any)
             book("car")
 
         job = trip.submit(0, id="1")
-        try:
-            raise ConnectionError
-        except ConnectionError:
-            app.recover()
+        with contextlib.suppress(ConnectionError):
+            try:
+                raise ConnectionError
+            finally:
+                app.recover()
 
         assert (job.info().status, booked) == ("cancelled", ["hotel"])
+
+
+def with_finally(do: Any) -> None:
+    try:
+        do("reserve")
+        do("work")
+    finally:
+        do("release")
+
+
+def with_helper(do: Any) -> None:
+    def release() -> None:
+        do("release")
+
+    do("reserve")
+    try:
+        return do("work")
+    finally:
+        release()
+
+
+def with_generator(do: Any) -> None:
+    @contextlib.contextmanager
+    def reserved() -> Iterator[None]:
+        do("reserve")
+        try:
+            yield
+        finally:
+            do("release")
+
+    with reserved():
+        do("work")
+
+
+def with_exit_stack(do: Any) -> None:
+    with contextlib.ExitStack() as stack:
+        do("reserve")
+        stack.callback(do, "release")
+        do("work")
+
+
+async def with_async_exit_stack(do: Any) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        await do("reserve")
+        stack.push_async_callback(do, "release")
+        await do("work")
+
+
+async def with_task(do: Any) -> None:
+    try:
+        await do("reserve")
+        await do("work")
+    finally:
+        await asyncio.gather(do("release"))
+
+
+@pytest.mark.parametrize(
+    "borrow", [with_finally, with_helper, with_generator, with_exit_stack, with_async_exit_stack, with_task]
+)
+def test_cancellation_does_not_skip_a_cleanup_that_starts_without_an_exception(shop: Shop, borrow: Any) -> None:
+    def trip(_: int) -> None:
+        borrow(shop.do)
+        shop.do("go on")
+
+    async def trip_async(_: int) -> None:
+        await borrow(shop.do_async)
+        await shop.do_async("go on")
+
+    handler: Any = trip_async if inspect.iscoroutinefunction(borrow) else trip
+    job = shop.app.handler(on_cancel="raise")(handler).submit(0, id="1")
+    shop.before = {"work": job.cancel, "release": raising(NotPerformed())}
+    shop.run()
+
+    assert (job.info().status, shop.done) == ("cancelled", ["reserve", "work", "release"])
+
+
+def test_finally_block_without_source_counts_as_ordinary_code(shop: Shop) -> None:
+    borrow = compile("try: do('work')\nfinally: do('release')", "<generated>", "exec")
+
+    @shop.app.handler(on_cancel="raise")
+    def trip(_: int) -> None:
+        exec(borrow, {"do": shop.do})
+
+    job = trip.submit(0, id="1")
+    shop.before["work"] = job.cancel
+    shop.run()
+
+    assert (job.info().status, shop.done) == ("cancelled", ["work"])
 
 
 def test_effect_that_waits_for_a_retry_is_not_tried_again(shop: Shop) -> None:

@@ -18,7 +18,7 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
     """Raise `Cancelled` from a call that raised it before, or from the first new call of a job that has to clean up.
 
     A call that has its outcome or may have happened never raises it. A recorded wait does so in `offer_cancellation`.
-    While the handler handles an exception, only a wait raises it, because any other call may be undoing an effect.
+    While the handler is cleaning up, only a wait raises it, because any other call may be undoing an effect.
     """
     if execution.job.cancellation is None:
         return
@@ -36,7 +36,7 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
         yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
     if call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
         return
-    if open_call.handles_error and call.kind != "wait":
+    if open_call.is_cleaning_up and call.kind != "wait":
         return
     open_call.cleanup = cleanup
     if known is None or call.kind != "wait":

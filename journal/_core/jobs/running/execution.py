@@ -417,7 +417,9 @@ class Execution:
         if self.replay.waits_for_timer():
             return True
         waits = self.replay.blocked.copy()
-        if self.is_cancelled and any(call.cleanup or call.handles_error for call in waits):  # A branch has to clean up.
+        if self.is_cancelled and any(
+            call.cleanup or call.is_cleaning_up for call in waits
+        ):  # A branch has to clean up.
             return True
         return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits.values())
 
