@@ -35,7 +35,7 @@ def render(name: str) -> str:
     """Return a command's heading, help and parameters. `PATH` and `--json` are described once, in the introduction."""
     command = COMMANDS[name]
     arguments = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
-    usage = " ".join(["journal", name, *(argument.metavar for argument in arguments)])
+    usage = " ".join(["journal", name, *map(syntax, arguments)])
     items = [
         f"- `{syntax(parameter)}`: {describe(parameter)}"
         for parameter in command.params
@@ -46,8 +46,9 @@ def render(name: str) -> str:
 
 def syntax(parameter: Any) -> str:
     """Return the syntax of an argument or option."""
-    names = [] if parameter.param_type_name == "argument" else [", ".join(parameter.opts)]
-    return " ".join([*names, *filter(None, [parameter.metavar])])
+    if parameter.param_type_name == "option":
+        return " ".join(filter(None, [", ".join(parameter.opts), parameter.metavar]))
+    return f"{parameter.metavar}..." if parameter.nargs == -1 else str(parameter.metavar)
 
 
 def describe(parameter: Any) -> str:

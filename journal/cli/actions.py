@@ -54,16 +54,15 @@ LogFile = Annotated[
 
 @contextlib.contextmanager
 def open_admin(
-    path: JournalPath, log: Path | None, *, readonly: bool = False, default_log: TextIO | None = None
+    path: JournalPath, log: Path | None, *, readonly: bool = False, output: TextIO | None = None
 ) -> Iterator[Admin]:
-    """Open a journal for changes. Append its events as JSON lines to the file `log`, or else to `default_log`."""
+    """Open a journal for changes. Append its events as JSON lines to the file `log`, or else to `output`."""
     processors: list[Any] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso"),
         structlog.processors.JSONRenderer(),
     ]
     with contextlib.ExitStack() as stack:
-        output = default_log
         if log is not None:
             output = stack.enter_context(_open_log(log))
         logger = output and structlog.wrap_logger(structlog.WriteLogger(output), processors=processors)

@@ -11,14 +11,13 @@ from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from journal._runtime.handle import is_postgres_url
 from journal.cli import audit, jobs as job_commands, postgres
-from journal.cli.backup import backup, confirm_restored, restore
+from journal.cli.backup import backup, confirm_restored, move, restore
 from journal.cli.common import fail
 from journal.cli.compact import compact
 from journal.cli.demo.command import demo
 from journal.cli.effects import acknowledge, effects
 from journal.cli.log import log
 from journal.cli.migrate import migrate
-from journal.cli.move import move
 from journal.cli.resolve import resolve
 from journal.cli.schedules import run_schedule
 from journal.cli.show import show
@@ -28,8 +27,6 @@ from journal.cli.ui import ui
 from journal.cli.vacuum import vacuum
 from journal.cli.verify import verify
 from journal.cli.worker import check, worker
-
-DISTRIBUTION = "effect-journal"
 
 _UsageError: Final[Any] = typer.BadParameter.__base__
 """The base class of parser errors, which Typer does not export."""
@@ -93,7 +90,7 @@ app = typer.Typer(
 
 def _print_version(requested: bool) -> None:
     if requested:
-        print(importlib.metadata.version(DISTRIBUTION))
+        print(importlib.metadata.version("effect-journal"))
         raise typer.Exit
 
 

@@ -1,8 +1,8 @@
-"""`journal audit`: compare the journal with the providers' records, or with structured logs.
+"""`journal audit providers` and `journal audit logs`.
 
 Only log lines with the journal's ID are compared. They are JSON, or contain the library's standard logging message. With
-structlog's JSONRenderer, `event` is the event name. With
-ProcessorFormatter on a standard logging handler, `event` is a message whose first word is the event name.
+structlog's JSONRenderer, `event` is the event name. With ProcessorFormatter on a standard logging handler, `event` is a
+message whose first word is the event name.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import gzip
 import re
 import zlib
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -25,7 +25,7 @@ from journal._codec.keys import key_text
 from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal._support.redaction import error_text
 from journal.cli import common
-from journal.cli.progress import ProgressCallback, progress
+from journal.cli.progress import progress
 from journal.cli.worker import AppName, import_app
 
 EVENTS: Final = {
@@ -98,17 +98,33 @@ class Discrepancy(msgspec.Struct, frozen=True):
         return f"{where}position {self.position}: {self.problem}"
 
 
+def _parse_time(text: str) -> datetime | float:
+    """Parse a time, or a duration before now as seconds."""
+    if duration := re.fullmatch(r"(\d{1,9})([smhd])", text):
+        return int(duration[1]) * _UNIT_SECONDS[duration[2]]
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise typer.BadParameter(
+            f"{text} is not a time; pass one such as 2027-01-31T02:00, or a duration such as 24h or 7d"
+        ) from None
+    return moment.replace(tzinfo=moment.tzinfo or UTC)
+
+
 def providers(
     target: AppName,
     *,
     since: Annotated[
-        str,
+        Any,
         typer.Option(
-            "--since", metavar="TIME", help="The start of the period: `2027-01-31T02:00` (UTC), or `24h` ago."
+            "--since",
+            metavar="TIME",
+            parser=_parse_time,
+            help="The start of the period: `2027-01-31T02:00` (UTC), or `24h` ago.",
         ),
     ],
     until: Annotated[
-        str | None, typer.Option("--until", metavar="TIME", help="The end of the period. Defaults to now.")
+        Any, typer.Option("--until", metavar="TIME", parser=_parse_time, help="The end of the period. Defaults to now.")
     ] = None,
     as_json: common.AsJson = False,
 ) -> None:
@@ -119,11 +135,10 @@ def providers(
 
     Exits with 1 if there are differences.
     """
-    period = _parse_time(since, "--since"), None if until is None else _parse_time(until, "--until")
     app = import_app(target)
     with common.handle_errors(), progress("comparing", hidden=as_json):
         try:
-            findings = list(app.audit(*period))
+            findings = list(app.audit(since, until))
         except JournalError:
             raise
         except Exception as error:  # noqa: BLE001 - an uncaught one would exit with 1, which means findings
@@ -137,25 +152,12 @@ def providers(
     common.conclude(bool(findings), "no differences found", as_json)
 
 
-def _parse_time(text: str, option: str) -> datetime | float:
-    """Parse a time, or a duration before now as seconds."""
-    if duration := re.fullmatch(r"(\d{1,9})([smhd])", text):
-        return int(duration[1]) * _UNIT_SECONDS[duration[2]]
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        common.fail(
-            f"{option} {text} is not a time; pass one such as 2027-01-31T02:00, or a duration such as 24h or 7d"
-        )
-    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
-
-
 def logs(
     path: common.JournalPath,
     files: Annotated[
         list[Path],
         typer.Argument(
-            metavar="LOG...",
+            metavar="LOG",
             exists=True,
             dir_okay=False,
             help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
@@ -171,14 +173,12 @@ def logs(
     Exits with 1 if there are differences.
     """
     with common.open_journal(path) as j:
-        lines, has_unparsed_lines = defaultdict(list), False
         with progress("reading logs", hidden=as_json):
-            for line in _read_logs(files, j.journal_id):
-                if line is None:
-                    has_unparsed_lines = True
-                else:
-                    lines[line.fields["position"]].append(line)
-        if not lines and has_unparsed_lines:
+            read = list(_read_logs(files, j.journal_id))
+        lines = defaultdict(list)
+        for line in filter(None, read):
+            lines[line.fields["position"]].append(line)
+        if read and not lines:
             advice = "write them with logging.basicConfig or structlog's JSONRenderer"
             common.fail(f"the logs have an unsupported format; {advice}")
         if not lines:
@@ -194,7 +194,9 @@ def logs(
     common.conclude(found, f"no differences found (lines checked: {sum(map(len, lines.values()))})", as_json)
 
 
-def discrepancies(j: Journal, lines: Mapping[int, list[Line]], on_progress: ProgressCallback) -> Iterator[Discrepancy]:
+def discrepancies(
+    j: Journal, lines: Mapping[int, list[Line]], on_progress: Callable[[int], None]
+) -> Iterator[Discrepancy]:
     """Yield the differences between the journal and `lines`, which are grouped by position."""
     head, first, last = j.head(), min(lines), max(lines)
     info_events = _COMMIT_EVENTS - {EVENTS[phase] for phase in _WARNING_PHASES}
@@ -209,8 +211,7 @@ def discrepancies(j: Journal, lines: Mapping[int, list[Line]], on_progress: Prog
         expected = _event_of(entry)
         matching = lines.get(entry.position, [])
         for line in matching:
-            problem = _compare(line, entry, expected)
-            if problem:
+            if problem := _compare(line, entry, expected):
                 yield Discrepancy(entry.position, problem, line.path, line.number)
         is_warning = fields.get("phase") in _WARNING_PHASES or (fields.get("error") and not fields.get("is_due"))
         if expected and (has_info or is_warning) and all(line.event != expected for line in matching):
@@ -221,10 +222,9 @@ def discrepancies(j: Journal, lines: Mapping[int, list[Line]], on_progress: Prog
 
 
 def _event_of(entry: LogEntry) -> str | None:
-    fields = entry.fields
     if entry.kind in APP_KINDS:
-        return app_event(entry.kind, fields)[1]
-    return EVENTS.get(fields.get("phase", entry.kind))
+        return app_event(entry.kind, entry.fields)[1]
+    return EVENTS.get(entry.fields.get("phase", entry.kind))
 
 
 def _subject_of(entry: LogEntry) -> str:

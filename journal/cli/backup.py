@@ -1,7 +1,8 @@
-"""`journal store backup`, `restore` and `confirm-restored`."""
+"""`journal store backup`, `restore`, `move` and `confirm-restored`."""
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -9,6 +10,7 @@ import typer
 
 import journal
 from journal import Cursor
+from journal._runtime import locations
 from journal.admin import UnconfirmedRestore
 from journal.cli import actions, common, postgres
 from journal.cli.progress import progress
@@ -25,7 +27,7 @@ def backup(
     with common.open_journal(path) as j:
         with progress("copying", hidden=as_json):
             head = j.backup(destination)
-        _print_result(head, destination, as_json)
+        _print_result("copied", head, destination, as_json)
 
 
 def restore(
@@ -45,7 +47,8 @@ def restore(
     """Restore a journal from a backup.
 
     The restored journal does not know which effects happened after the backup. Until you run
-    `journal store confirm-restored`, it therefore only looks up an effect of which it has no record, and does not run it.
+    `journal store confirm-restored`, it therefore only looks up an effect of which it has no record, and does not
+    run it.
     """
     if mark == (path is not None):
         common.fail("a restore needs two locations; pass BACKUP and PATH, or --mark and one URL")
@@ -55,7 +58,24 @@ def restore(
     with common.handle_errors():
         with progress("copying", hidden=as_json):
             head = journal.restore(source, path)
-        _print_result(head, path, as_json)
+        _print_result("copied", head, path, as_json)
+
+
+def move(
+    source: Annotated[Any, common.location_argument("SOURCE", "The journal's directory or PostgreSQL URL.")],
+    destination: Annotated[
+        Any, common.location_argument("DEST", "A new directory, or the URL of a new or empty journal.")
+    ],
+    as_json: common.AsJson = False,
+) -> None:
+    """Move a journal to another location. The original can then no longer be opened.
+
+    The log is copied while the journal is in use. To finish, stop every process that uses it. If the command fails or
+    is interrupted, run it again.
+    """
+    with common.handle_errors():
+        head = locations.move(source, destination, partial(progress, hidden=as_json))
+        _print_result("moved", head, destination, as_json)
 
 
 def confirm_restored(
@@ -79,13 +99,14 @@ def confirm_restored(
             common.fail("the journal has no unconfirmed restore; nothing was changed", common.EXIT_FOUND)
         for line in describe_restore(restored):
             (common.warn if as_json else common.print_line)(line)
-        if not dry_run:
-            reason = actions.require_reason(reason)
-            actions.confirm("Let effects run again?")
-            if not admin.confirm_restored(actor=actor, reason=reason, expected_id=restored.id):
-                common.fail("the journal was confirmed or restored again meanwhile; check it again", common.EXIT_FOUND)
-    text = "nothing was changed" if dry_run else "the restore is confirmed"
-    common.print_report(text, as_json, **vars(restored), confirmed=not dry_run)
+        if dry_run:
+            common.print_report("nothing was changed", as_json, **vars(restored), confirmed=False)
+            return
+        reason = actions.require_reason(reason)
+        actions.confirm("Let effects run again?")
+        if not admin.confirm_restored(actor=actor, reason=reason, expected_id=restored.id):
+            common.fail("the journal was confirmed or restored again meanwhile; check it again", common.EXIT_FOUND)
+    common.print_report("the restore is confirmed", as_json, **vars(restored), confirmed=True)
 
 
 def describe_restore(restored: UnconfirmedRestore) -> list[str]:
@@ -101,9 +122,9 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
     return lines
 
 
-def _print_result(head: Cursor, path: Path | str, as_json: bool) -> None:
+def _print_result(verb: str, head: Cursor, path: Path | str, as_json: bool) -> None:
     common.print_report(
-        f"copied the journal through position {head} to {path}",
+        f"{verb} the journal through position {head} to {path}",
         as_json,
         path=common.format_location(path),
         head=int(head),

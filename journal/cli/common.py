@@ -205,16 +205,6 @@ def print_rows(rows: Iterable[Sequence[Any]], columns: Sequence[str] = ()) -> No
     Console(width=_WIDTH_MAX).print(table)
 
 
-def print_table(rows: list[dict[str, Any]], columns: tuple[str, ...], as_json: bool) -> None:
-    """Print each row as JSON, or else some columns as a table."""
-    if as_json:
-        for row in rows:
-            print_json(row)
-        return
-    cells = ([format_time(row[name]) if name == "at" else row[name] for name in columns] for row in rows)
-    print_rows(cells, columns)
-
-
 def print_list(items: Items, print_text: Callable[[Items], None], as_json: bool) -> None:
     """Print each item as JSON, or else all of them with `print_text`."""
     if as_json:

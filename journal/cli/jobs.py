@@ -386,8 +386,8 @@ def erase(
     """Permanently remove the content of a finished job, a stream or an effect.
 
     Use it to delete personal data. A stream is all values that were submitted or appended under one name. IDs and keys
-    remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal store vacuum` afterwards to remove the
-    old bytes from the disk.
+    remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal store vacuum` afterwards to remove
+    the old bytes from the disk.
     """
     targets = [target for target in (job_id, stream, effect) if target is not None]
     if len(targets) != 1 or (job_id is None and (handler, position) != (None, None)):

@@ -7,7 +7,6 @@ import sys
 import threading
 from typing import Annotated, Any
 
-import msgspec
 import typer
 
 from journal import LogEntry
@@ -33,22 +32,17 @@ def log(
             for entry in j.log(after=after, limit=limit):
                 after = entry.position
                 limit = None if limit is None else limit - 1
-                if as_json:
-                    common.print_json(_flatten(entry))
-                else:
-                    common.print_line(_format_entry(entry))
+                _print_entry(entry, as_json)
             sys.stdout.flush()
             if not follow or limit == 0:
                 return
             j.wait(after)
 
 
-def _flatten(entry: LogEntry) -> dict[str, Any]:
-    """Convert a log entry to a flat JSON object."""
-    return {"position": entry.position, "kind": entry.kind, "at": entry.at, **entry.fields}
-
-
-def _format_entry(entry: LogEntry) -> str:
+def _print_entry(entry: LogEntry, as_json: bool) -> None:
+    if as_json:
+        common.print_json({"position": entry.position, "kind": entry.kind, "at": entry.at, **entry.fields})
+        return
     fields = dict(entry.fields)
     words = [f"{entry.position:>8}", common.format_time(entry.at), entry.kind]
     if entry.kind == "durability/effect":
@@ -58,10 +52,9 @@ def _format_entry(entry: LogEntry) -> str:
     elif entry.kind == "durability/step":
         words.append(common.format_key(fields["key"]))
         fields = {}
-    return "  ".join(
-        [*words, *(f"{name}={_format_value(value)}" for name, value in fields.items() if value not in (None, ""))]
-    )
+    words += [f"{name}={_format_value(value)}" for name, value in fields.items() if value not in (None, "")]
+    common.print_line("  ".join(words))
 
 
 def _format_value(value: Any) -> str:
-    return common.format_key(value) if isinstance(value, str) else msgspec.json.encode(value).decode()
+    return common.format_key(value) if isinstance(value, str) else common.format_json(value)

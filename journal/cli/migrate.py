@@ -31,14 +31,13 @@ def migrate(
             _print_script(path, as_json=as_json)
             return
         before = locations.migrate(path, partial(progress, hidden=as_json))
-    if as_json:
-        common.print_json({"before": before, "after": FORMAT_VERSION})
-    elif before == FORMAT_VERSION:
-        common.print_line(f"{path} already has format {FORMAT_VERSION}")
+    if before == FORMAT_VERSION:
+        result = "already has"
     elif before:
-        common.print_line(f"{path} was migrated from format {before} to format {FORMAT_VERSION}")
+        result = f"was migrated from format {before} to"
     else:
-        common.print_line(f"{path} was created with format {FORMAT_VERSION}")
+        result = "was created with"
+    common.print_report(f"{path} {result} format {FORMAT_VERSION}", as_json, before=before, after=FORMAT_VERSION)
 
 
 def _print_script(path: str, *, as_json: bool) -> None:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
+from operator import itemgetter
 from typing import Annotated, Any
 
 import msgspec
 import typer
 
+from journal import Journal, OutboxEntry
 from journal._runtime.handle import is_postgres_url
 from journal.cli import common
 
 _Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL URL.")]
 _EntryIds = Annotated[
-    list[int], typer.Argument(metavar="ID...", help="IDs from `journal store outbox`.", show_default=False)
+    list[int], typer.Argument(metavar="ID", help="IDs from `journal store outbox`.", show_default=False)
 ]
 
 
@@ -43,7 +46,12 @@ def owners(
     with _open_store(path) as store:
         found = [owner for owner in store.list_owners() if include_ended or owner.status != "ended"]
     rows = [msgspec.to_builtins(owner) | {"owner": f"{owner.owner:016x}"} for owner in found]
-    common.print_table(rows, ("owner", "status", "host", "pid", "last_seen_at"), as_json)
+    common.print_list(rows, _print_owners, as_json)
+
+
+def _print_owners(rows: list[dict[str, Any]]) -> None:
+    columns = ("owner", "status", "host", "pid", "last_seen_at")
+    common.print_rows(map(itemgetter(*columns), rows), columns)
 
 
 def retire_owner(
@@ -55,8 +63,8 @@ def retire_owner(
 ) -> None:
     """Declare that a process that no longer responds has stopped, so that its unsent effects can run again.
 
-    `journal store owners` lists the processes with their IDs. First make sure that the process has really ended. Otherwise an
-    effect can happen twice.
+    `journal store owners` lists the processes with their IDs. First make sure that the process has really ended.
+    Otherwise an effect can happen twice.
     """
     with _open_store(path, readonly=False) as store:
         found = {f"{one.owner:016x}": one for one in store.list_owners()}.get(owner)
@@ -79,9 +87,14 @@ def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """
     with common.open_journal(path) as j:
         entries = j.outbox()
-    common.print_table(msgspec.to_builtins(entries), ("id", "at", "stream", "op_id", "reason"), as_json)
+    common.print_list(entries, _print_entries, as_json)
     if any(entry.reason for entry in entries):
         raise typer.Exit(common.EXIT_FOUND)
+
+
+def _print_entries(entries: list[OutboxEntry]) -> None:
+    rows = [(each.id, common.format_time(each.at), each.stream, each.op_id, each.reason) for each in entries]
+    common.print_rows(rows, ("id", "at", "stream", "op_id", "reason"))
 
 
 def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
@@ -89,7 +102,7 @@ def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJs
 
     `journal store outbox` lists them with their IDs. The application then checks them again.
     """
-    _resolve_refused(path, ids, as_json, retry=True)
+    _change_refused(path, ids, Journal.retry_refused, "is waiting again", as_json)
 
 
 def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:
@@ -97,17 +110,17 @@ def discard_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.As
 
     `journal store outbox` lists them with their IDs.
     """
-    _resolve_refused(path, ids, as_json, retry=False)
+    _change_refused(path, ids, Journal.discard_refused, "was deleted", as_json)
 
 
-def _resolve_refused(path: common.JournalPath, ids: list[int], as_json: bool, *, retry: bool) -> None:
+def _change_refused(
+    path: common.JournalPath, ids: list[int], change: Callable[[Journal, int], bool], result: str, as_json: bool
+) -> None:
     with common.open_journal(path, readonly=False) as j:
         if unknown := set(ids) - {entry.id for entry in j.outbox() if entry.reason}:
             common.fail(f"no refused entry has the ID {min(unknown)}; list them with `journal store outbox`")
-        for entry_id in filter(j.retry_refused if retry else j.discard_refused, ids):
-            common.print_report(
-                f"entry {entry_id} {'is waiting again' if retry else 'was deleted'}", as_json, id=entry_id
-            )
+        for entry_id in filter(partial(change, j), ids):
+            common.print_report(f"entry {entry_id} {result}", as_json, id=entry_id)
 
 
 @contextlib.contextmanager

@@ -11,54 +11,29 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from rich.console import Console
-from rich.progress import (
-    BarColumn,
-    MofNCompleteColumn,
-    Progress,
-    ProgressColumn,
-    TaskProgressColumn,
-    TextColumn,
-    TimeElapsedColumn,
-)
-
-ProgressCallback = Callable[[int], None]
-"""Called with the number of items completed so far."""
-_Update = Callable[[int, int | None], None]
+from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
 
 _UPDATE_SECONDS: Final = 0.1
 """Limits the update rate, because updating the bar costs more than processing a record."""
 
 
 @contextlib.contextmanager
-def progress(description: str, total: int | None = None, *, hidden: bool = False) -> Iterator[ProgressCallback]:
-    """Show a progress bar on stderr, and yield a callback that updates it.
+def progress(description: str, total: int | None = None, *, hidden: bool = False) -> Iterator[Callable[..., None]]:
+    """Show a progress bar on stderr, and yield a callback that takes the number of items done, and optionally the total.
 
     The bar is also hidden if stderr is not a terminal, or if stdout is a pipe, because a pager may be using the terminal.
     """
-    with _bar(description, total, TaskProgressColumn(), hidden=hidden) as update:
-        yield lambda done: update(done, total)
-
-
-@contextlib.contextmanager
-def counted_progress(description: str, *, hidden: bool = False) -> Iterator[_Update]:
-    """Act like `progress`, but show a count. The callback also takes the total."""
-    with _bar(description, None, MofNCompleteColumn(), hidden=hidden) as update:
-        yield update
-
-
-@contextlib.contextmanager
-def _bar(description: str, total: int | None, amount: ProgressColumn, *, hidden: bool) -> Iterator[_Update]:
     if hidden or not sys.stderr.isatty() or _is_piped():
-        yield lambda _done, _total: None
+        yield lambda *_: None
         return
+    amount = TaskProgressColumn("{task.percentage:>3.0f}% {task.completed}/{task.total}")
     columns = (TextColumn("{task.description}"), BarColumn(), amount, TimeElapsedColumn())
     console = Console(stderr=True, soft_wrap=True)  # Let the terminal wrap long lines.
-    bar = Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
-    with bar:
+    with Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty()) as bar:
         task = bar.add_task(description, total=total)
         next_at = 0.0
 
-        def on_progress(done: int, total: int | None) -> None:
+        def on_progress(done: int, total: int | None = None) -> None:
             nonlocal next_at
             now = time.monotonic()
             if now >= next_at:

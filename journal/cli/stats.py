@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
 
-from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_rows
+from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_list, print_rows
 
-_STREAM_COLUMNS = ("stream", "epoch", "floor")
 _HANDLE_COUNTERS = {"commits", "entries"}
 """Statistics that count only writes since the journal was opened, and so are always 0 in this command."""
 
@@ -26,10 +25,11 @@ def stats(
     as_json: AsJson = False,
 ) -> None:
     """Show record counts and file sizes."""
-    if by_stream:
-        streams(path, as_json)
-        return
     with open_journal(path) as j:
+        if by_stream:
+            streams = [{"stream": name, "epoch": j.epoch(name), "floor": int(j.floor(name))} for name in j.streams()]
+            print_list(streams, _print_streams, as_json)
+            return
         fields = {
             name: value for name, value in msgspec.structs.asdict(j.stats()).items() if name not in _HANDLE_COUNTERS
         }
@@ -39,12 +39,6 @@ def stats(
         print_rows((name, f"{value:,}" if isinstance(value, int) else value) for name, value in fields.items())
 
 
-def streams(path: JournalPath, as_json: AsJson = False) -> None:
-    """Run `journal store stats --streams`."""
-    with open_journal(path) as j:
-        rows = [(name, j.epoch(name), int(j.floor(name))) for name in j.streams()]
-        if as_json:
-            for stream in rows:
-                print_json(dict(zip(_STREAM_COLUMNS, stream, strict=True)))
-        else:
-            print_rows(((format_key(name), *fields) for name, *fields in rows), _STREAM_COLUMNS)
+def _print_streams(streams: list[dict[str, Any]]) -> None:
+    rows = [(format_key(each["stream"]), each["epoch"], each["floor"]) for each in streams]
+    print_rows(rows, ("stream", "epoch", "floor"))

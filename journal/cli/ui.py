@@ -46,7 +46,7 @@ def ui(
     except ModuleNotFoundError as error:
         common.fail(f"the UI needs {error.name}; in your clone of effect-journal, run: pip install '.[ui]'")
     with contextlib.ExitStack() as stack:
-        admin = stack.enter_context(open_admin(path, log, readonly=not allow_writes, default_log=sys.stderr))
+        admin = stack.enter_context(open_admin(path, log, readonly=not allow_writes, output=sys.stderr))
         listener = stack.enter_context(_listen(host, port))
         bound, port = listener.getsockname()[:2]
         address = ipaddress.ip_address(bound)

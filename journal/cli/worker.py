@@ -13,8 +13,8 @@ from journal import App, Finding
 from journal._core.reports.failures import mask_varying
 from journal.app.worker.process import stop_signals
 from journal.cli.common import (
-    EXIT_FOUND,
     AsJson,
+    conclude,
     fail,
     format_count,
     handle_errors,
@@ -22,7 +22,7 @@ from journal.cli.common import (
     print_list,
     print_report,
 )
-from journal.cli.progress import counted_progress
+from journal.cli.progress import progress
 
 AppName = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
 
@@ -74,11 +74,11 @@ def check(target: AppName, as_json: AsJson = False) -> None:
     absolute one.
     """
     app = import_app(target)
-    with handle_errors(TypeError), counted_progress("replaying jobs", hidden=as_json) as on_progress:
+    with handle_errors(TypeError), progress("replaying jobs", hidden=as_json) as on_progress:
         findings = list(app.check(progress=on_progress))
-    print_list(findings, _print_findings, as_json)
     if findings:
-        raise typer.Exit(EXIT_FOUND)
+        print_list(findings, _print_findings, as_json)
+    conclude(bool(findings), "no problems found", as_json)
 
 
 def _print_findings(findings: list[Finding]) -> None:
@@ -93,7 +93,7 @@ def _print_findings(findings: list[Finding]) -> None:
         print_line(first.problem)
         if others:
             print_line(f"  and {format_count(len(others), 'similar job')}; --json lists them all")
-    print_line(f"{format_count(len(findings), 'problem')} found" if findings else "no problems found")
+    print_line(f"{format_count(len(findings), 'problem')} found")
 
 
 def import_app(target: str) -> App:

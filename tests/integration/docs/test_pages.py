@@ -98,9 +98,7 @@ def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
     guides.remove(ROOT / "docs" / "production" / "storage-errors.md")  # It is about the log, and not about jobs.
-    terms = re.compile(
-        r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b"
-    )  # `journal store owners` is a command.
+    terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
 
     found = {(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8").lower())}
 
