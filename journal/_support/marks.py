@@ -6,9 +6,11 @@ import time
 from typing import Final, TypeVar
 
 E = TypeVar("E", bound=BaseException)
+T = TypeVar("T")
 
 _MISUSE: Final = "_journal_misuse"
 _REPORTED: Final = "_journal_reported"
+WRAPPER: Final = "_journal_wrapper"
 _UNSENT: Final = "_journal_unsent"
 _ESCAPED_AT: Final = "_journal_escaped_at"
 
@@ -36,6 +38,15 @@ def mark_reported(error: E) -> E:
 def is_reported(error: BaseException) -> bool:
     """Return whether the `on_error` hooks should skip an exception."""
     return _REPORTED in vars(error)
+
+
+def mark_wrapper(error: T) -> T:
+    """Mark an exception or its class, whose text starts with its cause as `Type: text` if it has one, and return it.
+
+    `error_text` leaves out the type of such an exception, so that the cause comes first.
+    """
+    setattr(error, WRAPPER, True)
+    return error
 
 
 def mark_unsent(error: E) -> E:

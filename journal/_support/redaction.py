@@ -18,6 +18,7 @@ from typing import Any, Final
 from urllib.parse import quote, quote_plus
 from uuid import UUID
 
+from journal._support.marks import WRAPPER
 from journal._support.sizes import TEXT_CHARS_MAX, TRACEBACK_CHARS_MAX
 from journal._support.variables import setting
 
@@ -208,15 +209,18 @@ _LIBRARY_DIRECTORY: Final = f"{Path(__file__).parents[1]}{os.sep}"
 _CHAINED_ERRORS_MAX: Final = 20
 
 
-def error_text(error: BaseException, redact: Callable[[str], str] | None = None) -> str:
+def error_text(error: BaseException, redact: Callable[[str], str] | None = None, *, unwraps: bool = True) -> str:
     """Format an exception as `Type: text`, with secrets removed, so that it can be stored or logged.
 
     Excluded arguments, URLs and common forms of credentials are masked first. Then `redact`, the application's own
     function, can remove more. If that raises or does not return a string, only the type is returned. The result has at
-    most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8.
+    most `TEXT_CHARS_MAX` characters, and can be encoded as UTF-8. With `unwraps`, see `mark_wrapper`.
     """
-    name = type(error).__name__
-    text = mask_credentials(_message(error, redact)[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
+    name, text = type(error).__name__, _message(error, redact)
+    if unwraps and (WRAPPER in vars(error) or hasattr(type(error), WRAPPER)):
+        cause = re.match(r"(\w+)[:;] ", text)
+        name, text = (cause[1], text[cause.end() :]) if cause else ("", text)
+    text = mask_credentials(text[: 32 * TEXT_CHARS_MAX])  # Bounds the time for a huge text.
     if any(type(one).__module__.startswith("journal.") for one in (error, error.__cause__)):
         # The path of a rejected value is for the caller only, because its map keys may be content.
         text = re.sub(r"\$(?:\.[\w-]+|\[[\d.]+\])+", lambda path: re.sub(r"\.[\w-]+", "[...]", path[0]), text)
@@ -225,8 +229,9 @@ def error_text(error: BaseException, redact: Callable[[str], str] | None = None)
             text = str.__str__(redact(text))
         except Exception:  # noqa: BLE001 - a faulty callback must not prevent an outcome from being recorded
             text = ""
+    text = ": ".join(filter(None, (name, text))) or type(error).__name__
     # Truncate last, because the patterns might not match a truncated credential.
-    return (f"{name}: {text}" if text else name).encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
+    return text.encode("utf-8", "backslashreplace").decode()[:TEXT_CHARS_MAX]
 
 
 def _message(error: BaseException, redact: Callable[[str], str] | None) -> str:
@@ -265,7 +270,7 @@ def _format_chain(error: BaseException, redact: Callable[[str], str] | None, see
     for frame, line in traceback.walk_tb(error.__traceback__):
         if not frame.f_code.co_filename.startswith(_LIBRARY_DIRECTORY):
             lines.append(f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}')
-    lines.append(error_text(error, redact))
+    lines.append(error_text(error, redact, unwraps=False))
     for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
         lines += [f"  | {line}" for line in _format_chain(member, redact, seen)]
     return lines

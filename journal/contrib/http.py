@@ -13,8 +13,8 @@ from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
 from journal._runtime.attempts import use_helper
-from journal._support.marks import mark_misuse, mark_unsent
-from journal._support.redaction import hide, is_hiding, mask_credentials
+from journal._support.marks import mark_misuse, mark_unsent, mark_wrapper
+from journal._support.redaction import error_text, hide, is_hiding, mask_credentials
 
 try:
     import httpx
@@ -145,7 +145,8 @@ class _Exchange:
             yield
         except _CONNECT_ERRORS as error:
             if self._has_no_open_transmission(error.request, _PLAIN_TRANSPORTS):
-                raise NotPerformed(f"cannot connect to {error.request.url.host}: {error!r}") from error
+                problem = f"{error_text(error)}; nothing was sent to {error.request.url.host}"
+                raise mark_wrapper(NotPerformed(problem)) from error
             raise
         except httpx.HTTPStatusError as error:  # An event hook has called raise_for_status().
             if self._is_own(error.request):
@@ -156,8 +157,7 @@ class _Exchange:
         """Return a successful response, and raise for any other."""
         self._raise_if_refused(response)
         if not response.is_success:  # The message from `raise_for_status` has the URL and the `Location` header.
-            message = f"{self.request.url.host} answered with status {response.status_code}"
-            raise httpx.HTTPStatusError(message, request=self.request, response=response)
+            raise httpx.HTTPStatusError(self._describe(response), request=self.request, response=response)
         self._attempt.has_acted = True
         return response
 
@@ -172,6 +172,10 @@ class _Exchange:
         is_watched = self._is_traced or self._transport_type in trusted
         return is_watched and not self._attempt.has_acted
 
+    def _describe(self, response: httpx.Response) -> str:
+        status = f"{response.status_code} {httpx.codes.get_reason_phrase(response.status_code)}"
+        return f"{status.rstrip()} from {self.request.url.host}"
+
     def _is_own(self, request: httpx.Request) -> bool:
         return bool(request.headers.get(_HEADER) == self._key)
 
@@ -182,7 +186,7 @@ class _Exchange:
             return
         if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
             raise RetryAfter(response.headers.get("Retry-After"))
-        message = f"{self.request.url.host} refused the request with status {response.status_code}"
+        message = self._describe(response)
         with contextlib.suppress(httpx.ResponseNotRead):
             body = mask_credentials(response.text[: 32 * _BODY_CHARS_MAX])  # A truncated secret might not be found.
             message += f": {body[:_BODY_CHARS_MAX]!r}"

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from journal import NotPerformed, current_attempt
 from journal._runtime.attempts import use_helper
 from journal._support import processes
-from journal._support.marks import mark_misuse, mark_unsent
+from journal._support.marks import mark_misuse, mark_unsent, mark_wrapper
 
 __all__ = ["send"]
 
@@ -57,7 +57,7 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
     try:
         mail = _prepare(message, current_attempt().idempotency_key)
     except Exception as error:
-        raise mark_misuse(NotPerformed(f"the message is invalid: {type(error).__name__}: {error}")) from error
+        raise mark_misuse(_not_sent(type(error), error, "nothing was sent")) from error
     try:
         with _opened(connection) as client:
             _transmit(client, mail)
@@ -70,7 +70,7 @@ def send(connection: smtplib.SMTP | Callable[[], smtplib.SMTP], message: Message
     except Exception as error:
         if attempt.has_acted:
             raise
-        raise NotPerformed(f"the message was not sent: {type(error).__name__}: {error}") from error
+        raise _not_sent(type(error), error, "the message was not sent") from error
     return mail.message_id
 
 
@@ -97,6 +97,10 @@ class _Mail(NamedTuple):
     needs_utf8: bool
 
 
+def _not_sent(kind: type[Exception], cause: object, problem: str) -> NotPerformed:
+    return mark_wrapper(NotPerformed(f"{kind.__name__}: {cause}; {problem}"))
+
+
 def _check_connection(connection: object) -> None:
     if not isinstance(connection, smtplib.SMTP) and not callable(connection):
         problem = f"connection must be an smtplib.SMTP or a function that returns one, not {type(connection).__name__}"
@@ -109,9 +113,9 @@ def _prepare(message: Message, idempotency_key: str) -> _Mail:
     senders = _addresses(message, f"{prefix}Sender") or _addresses(message, f"{prefix}From")
     recipients = _addresses(message, f"{prefix}To", f"{prefix}Cc", f"{prefix}Bcc")
     if not senders:
-        raise ValueError(f"it has no sender; set its {prefix}From header")
+        raise ValueError(f"the message has no sender; set its {prefix}From header")
     if len(recipients) != 1:
-        raise ValueError(f"it has {len(recipients)} recipients; send it to one address in each effect")
+        raise ValueError(f"the message has {len(recipients)} recipients; send it to one address in each effect")
 
     domain = senders[0].rpartition("@")[2].encode("idna").decode()
     message_id = f"<{idempotency_key}@{domain}>"
@@ -183,7 +187,7 @@ def _transmit(client: smtplib.SMTP, mail: _Mail) -> None:
 def _check_recipient(reply: tuple[int, bytes], recipient: str) -> None:
     code, text = reply
     if 500 <= code < 600:
-        error = RecipientRefused(f"the server refused the recipient: {code} {text.decode(errors='replace')}")
+        error = RecipientRefused(f"{code} {text.decode(errors='replace')}; the server refused the recipient")
         error.recipients = {recipient: reply}
         raise _RefusedError(error)
     _check_reply(reply, "the recipient", 250, 251)
@@ -192,6 +196,7 @@ def _check_recipient(reply: tuple[int, bytes], recipient: str) -> None:
 def _check_reply(reply: tuple[int, bytes], subject: str, *expected: int) -> None:
     code, text = reply
     if 400 <= code < 600:
-        raise _RefusedError(NotPerformed(f"the server refused {subject}: {code} {text.decode(errors='replace')}"))
+        answer = f"{code} {text.decode(errors='replace')}"
+        raise _RefusedError(_not_sent(smtplib.SMTPResponseException, answer, f"the server refused {subject}"))
     if code not in expected:
         raise smtplib.SMTPResponseException(code, text)

@@ -126,7 +126,7 @@ RAISE: dict[str, tuple[Callable[[Journal], None], str, dict[str, Any], list[str]
         unresolved,
         "EffectUnresolvedError",
         {"key": ("mail", 7), "reason": "run-failed"},
-        ["('mail', 7)", "run-failed"],
+        ["('mail', 7)", "may have happened"],
     ),
     "failed": (failed, "EffectFailedError", {"key": ("mail", 7)}, ["('mail', 7)"]),
     "not retried": (not_retried, "EffectFailedError", {"key": ("mail", 7)}, ["('mail', 7)"]),

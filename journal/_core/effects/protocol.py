@@ -91,6 +91,7 @@ from journal.errors import (
     JournalUnavailableError,
     Key,
     NotPerformed,
+    describe_key,
 )
 from journal.values import Accepted, Found, Uncertain
 from recovery import NEGATIVE_ANSWERS, Intent, Verdict, decide
@@ -177,7 +178,7 @@ class EffectCall(msgspec.Struct):
         if entry.guarantee is not self.guarantee:
             return (
                 f"it was started as {entry.guarantee.label} and this call is {self.guarantee.label}; call it as before "
-                "(to add reconcile to an idempotent effect, use an Intent with idempotency_window)"
+                "(to add reconcile to an idempotent effect, keep it idempotent and set idempotency_window)"
             )
         if self.request is not None and entry.request not in (None, self.request):
             return (
@@ -739,7 +740,7 @@ def unreadable_result(
     fix = "set the return annotation or returns= to a union of the old and the new type"
     if is_resolved:
         fix = f"resolve it again with a value of that type, or {fix}"
-    return TypeError(f"the recorded result of {key!r} cannot be read as {returns.type!r}: {error}; {fix}")
+    return TypeError(f"the recorded result of {describe_key(key)} cannot be read as {returns.type!r}: {error}; {fix}")
 
 
 def _ending(state: Row, phase: Phase, at: int, reason: str, error: str | None) -> EffectEntry:
@@ -769,7 +770,7 @@ def _check_answer(answer: Any) -> None:
     if is_empty or answer is True:
         raise TypeError(
             f"reconcile returned {answer!r}, which is ambiguous; return None if the effect was not found, "
-            "or Found(value) to record this value as the proof"
+            "or Found(value) to record this value as the result"
         )
 
 

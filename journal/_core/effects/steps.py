@@ -16,7 +16,7 @@ from journal._core.validation import check_function, describe_mistake
 from journal._format.records import ERASED, StepRecord
 from journal._store import PRUNED, STEPS, Conflict, Receipt, Row, Write, digest, shorten
 from journal._support.sizes import VALUE_BYTES_MAX
-from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError
+from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError, describe_key
 from journal.values import Found
 
 
@@ -95,7 +95,7 @@ class StepCall:
             data, _ = self._codec.dump(value, VALUE_BYTES_MAX)
         except ValueRejectedError as error:
             problem = describe_mistake("body", value) or error
-            raise TypeError(f"the result of step {self.key!r} cannot be stored: {problem}") from error
+            raise TypeError(f"the result of step {describe_key(self.key)} cannot be stored: {problem}") from error
         record = StepRecord(self.encoded_key, self.ctx.now(), data, self._request)
         write = Write(dict.fromkeys(self._keys, 0), [record])
         result = (yield from supervisor.commit_result(write)) if supervisor else (yield write)

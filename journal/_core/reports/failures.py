@@ -50,9 +50,10 @@ def _summarize(group: str, jobs: list[JobRecord]) -> FailureGroup:
 
 def group_of(job: JobRecord) -> str:
     """Return the `FailureGroup.id` of a job that has an error."""
-    kind, _, text = (job.error or "").partition(": ")
+    text = (job.error or "").replace(repr(f"{job.handler}/{job.op_id}"), "*")
     if job.effect:
         text = text.replace(repr(decode_key(job.effect)), "*")
+    kind = re.split(r"\W", text, maxsplit=1)[0]  # The name of a type may have digits.
     own = {job.op_id, *(value for _, value in job.labels)}
     cause = (job.handler, job.status, job.reason, _effect_name(job), kind, mask_varying(text, own))
     return digest(encode(cause)).hex()[:10]

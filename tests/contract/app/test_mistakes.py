@@ -60,7 +60,7 @@ def test_excluded_string_is_masked_in_error_text(deploy: Deploy, kind: str, opti
 def test_uncertain_job_reports_the_exception_and_advises_to_resolve(service: Service) -> None:
     job = service.job(service.effect(Stub(NameError("typo"))))
     service.recover()
-    with pytest.raises(JobParkedError, match=r"uncertain after NameError: typo.*resolving the effect resumes the job"):
+    with pytest.raises(JobParkedError, match=r"^NameError: typo; .*then resolve it"):
         job.result()
 
 

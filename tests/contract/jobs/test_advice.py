@@ -99,7 +99,7 @@ def test_uncertain_effect(service: Service, outcome: Any, sent: list[str]) -> No
         service.sent.append(to)
 
     service.run(app.handler(name="work")(lambda _: mail("ann")))
-    service.advises("uncertain", "call resolve() with Accepted or NotPerformed")
+    service.advises("uncertain", "check the provider's records, then resolve it")
     service.resolve(outcome)
     service.completes(*sent)
 
@@ -119,12 +119,12 @@ def test_result_of_an_effect_cannot_be_stored(service: Service, remedy: str) -> 
         service.run(app.handler(name="work")(lambda _: mail("ann")))
 
     release(has_lookup=False)
-    service.advises("uncertain", "return a storable proof from reconcile, or record one with resolve()")
+    service.advises("uncertain", "resolve it with a result")
     if remedy == "resolve":
         service.resolve(Accepted("message-1"))
     else:
         release(has_lookup=True)
-        service.advises("uncertain", "after adding a lookup, retry the job")
+        service.advises("uncertain", "or add a lookup that returns one and try again")
         service.retry()
     service.completes("ann")
 
@@ -234,7 +234,7 @@ def test_call_failed_permanently(service: Service, kind: str, remedy: str) -> No
 
     release()
     if remedy == "catch":
-        service.advises("error", "catch this error in the handler")
+        service.advises("error", "catch EffectFailedError in the handler")
         release(EffectFailedError)
         service.retry()
     else:
@@ -263,7 +263,7 @@ def test_child_did_not_complete(service: Service, error: type[Exception]) -> Non
         service.run(work)
 
     release()
-    service.advises("error", "catch this error in the handler")
+    service.advises("error", f"catch {error.__name__} in the handler")
     release(error)
     service.retry()
     service.completes()
@@ -309,7 +309,7 @@ def test_result_cannot_be_stored(service: Service, kind: str) -> None:
 
     call = app.step(result) if kind == "step" else result
     service.run(app.handler(name="work")(lambda _: call()))
-    service.advises("error", "fix the cause and retry the job")
+    service.advises("error", "use a JSON value")
     results.append("text")
     service.retry()
     service.completes()

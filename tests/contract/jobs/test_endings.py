@@ -121,7 +121,7 @@ def test_permanent_exception_fails_the_job_and_its_parent_sees_that_in_every_rep
     shop.run()
 
     assert (parent.result(), status(child), errors) == ("ValueError: invalid IBAN", ("failed", None), [ValueError])
-    with pytest.raises(JobFailedError, match="job 'v' of handler 'validate' failed: ValueError: invalid IBAN"):
+    with pytest.raises(JobFailedError, match="ValueError: invalid IBAN; job 'v' of handler 'validate' failed"):
         child.result()
     assert (child.retry(), child.cancel(), child.deliver("go")) == (False, False, False)
     admin = Admin(app.journal)

@@ -251,7 +251,7 @@ def test_exception_from_a_nested_async_effect_proves_nothing(site: Site, app: Ap
     async def charge() -> None:
         await notify()
 
-    with pytest.raises(EffectUnresolvedError, match="run-failed"):
+    with pytest.raises(EffectUnresolvedError, match="may have happened, so call again"):
         asyncio.run(charge())
 
 

@@ -363,7 +363,7 @@ class JobSimulation(Simulation):
             if history and (history[-1].phase is UNCERTAIN or history[-1].reason == "proof-rejected"):
                 decision = {"expected_position": self.audit.position(key), "reason": "checked"}
                 self.finish("resolve", methodcaller("resolve", key, journal.Accepted("found"), **decision))
-            elif "proof-rejected" in (job.error or ""):  # A lookup's result was rejected, or a later one was stored.
+            elif "cannot be stored" in (job.error or ""):  # A lookup's result was rejected, or a later one was stored.
                 self.change(job.op_id, methodcaller("retry"))
 
 

@@ -225,7 +225,7 @@ def test_rejection_is_final_if_declared_permanent(app: App, server: Server) -> N
 
     server.script = [422]
     for _ in range(2):
-        with pytest.raises(EffectFailedError, match=r"127\.0\.0\.1 refused the request with status 422: 'reason'"):
+        with pytest.raises(EffectFailedError, match=r"^Rejected: 422 Unprocessable \w+ from 127\.0\.0\.1: 'reason'"):
             ship()
 
     assert len(server.keys) == 1

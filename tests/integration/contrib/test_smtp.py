@@ -160,7 +160,7 @@ def test_disconnect_in_a_long_message_is_not_performed(send: Send, server: Serve
 def test_refused_message_is_not_performed(send: Send, server: Server, fault: str) -> None:
     server.faults = {FINAL: fault}
 
-    with pytest.raises(NotPerformed, match=f"the server refused the message: {fault}"):
+    with pytest.raises(NotPerformed, match=f"^SMTPResponseException: {fault}.*; the server refused the message"):
         send(new_message())
 
 

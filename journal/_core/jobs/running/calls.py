@@ -19,7 +19,7 @@ from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.history import may_have_acted
 from journal._core.jobs.running.matching import Identity, digests_of
-from journal._core.jobs.running.path import check_call, check_path
+from journal._core.jobs.running.path import check_call, check_path, describe_call
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
@@ -92,7 +92,7 @@ class EffectInJob(AppCall):
         if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
             if known and known.seen_outcome:  # The handler tries again, which an operator may have allowed.
                 execution.replay.give_way(self._open_call)
-                yield from check_path(execution, self._open_call, f"repeat effect {call.key!r}", self._record)
+                yield from check_path(execution, self._open_call, f"repeat {describe_call(self._record)}", self._record)
             state = yield from self.permit.releasing(self._reach_outcome(state))
         return self._present(state)
 
@@ -240,8 +240,8 @@ class EffectInJob(AppCall):
         elif state is not None and (raises or ledger.is_final(state.record)):
             return state
         if cause is None:
-            last = f"; the last raised {state.record.error}" if state and state.record.error else ""
-            cause = RuntimeError(f"effect {self.call.key!r} did not succeed in {self._budget.runs()} attempts{last}")
+            last = state.record.error if state else None
+            cause = errors.EffectFailedError(self.call.key, last or "", is_final=True)
         raise self._execution.park("retries-exhausted", cause, effect=self.call.encoded_key)
 
     def _after_unresolved(self, error: errors.EffectUnresolvedError, started_at: int) -> Steps[None]:
@@ -283,6 +283,8 @@ class EffectInJob(AppCall):
     def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
         execution, key = self._execution, self.call.encoded_key
         cause = error.__cause__
+        if error.reason in ("reconcile-failed", "reconcile-timeout"):
+            error.advice = "its lookup failed"  # The standard advice is for a direct call.
         if isinstance(cause, errors.RetryAfter):
             yield from self.permit.hold(cause)
             yield from self._report_failure(**self._budget.after_retry_after(cause, is_lookup=True))

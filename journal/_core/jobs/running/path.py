@@ -297,7 +297,7 @@ def describe_call(call: CallRecord) -> str:
         return f"the delivery to {call.name!r} with the ID {key[3] or None!r}"
     if call.kind in ("cancel", "retry"):
         return f"the {call.kind}() of job {call.name!r}"
-    return f"{call.kind} {key!r}"
+    return f"{call.kind} {errors.describe_key(key)}"
 
 
 def _describe_arguments(names: Sequence[str]) -> str:

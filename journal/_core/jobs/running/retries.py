@@ -23,7 +23,6 @@ from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write, read_restored
 from journal._support.marks import is_after_action, is_misuse, is_nested
-from journal._support.redaction import error_text
 from recovery.retry import Retry
 
 THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
@@ -37,9 +36,9 @@ _PARKING_ERRORS: Final[dict[type[BaseException], ParkReason]] = {
     errors.EffectUncertainError: "uncertain",
     errors.EffectConflictError: "conflict",
 }
-_CATCH: Final = "; that is final, so catch this error in the handler or list it as permanent="
+_CATCH: Final = ", so catch {} in the handler or list it as permanent="
 _ADVICE: Final[dict[type[BaseException], str]] = {
-    errors.EffectFailedError: f"{_CATCH}; to run an effect again, resolve it as NotPerformed",
+    errors.EffectFailedError: _CATCH + ", or if it is an effect, resolve it as NotPerformed to run it again",
     errors.EffectConflictError: "; the job's earlier calls have to keep their keys",
     errors.JobFailedError: _CATCH,
     errors.JobCancelledError: _CATCH,
@@ -258,12 +257,11 @@ def retry_call(
     abandoned = _abandoned_failures(execution, call)
     if not abandoned or retry.allows(runs + abandoned):
         return back_off(execution, retry, runs + abandoned, error, **fields)
-    problem = RuntimeError(
-        f"{call.kind} {call.name!r} has failed {runs + abandoned} times, with other arguments in each execution; "
-        "make random values and times in a step of their own; "
-        f"the last attempt raised {error_text(error, execution.ctx.redact)}"
+    advice = (
+        f"; {call.kind} {call.name!r} has failed {runs + abandoned} times with other arguments in each execution, "
+        "so make random values and times in a step of their own"
     )
-    return execution.park("retries-exhausted", problem, **fields)
+    return execution.park("retries-exhausted", error, advice, **fields)
 
 
 def _abandoned_failures(execution: Execution, call: CallRecord) -> int:
@@ -293,7 +291,7 @@ def fail(execution: Execution, error: BaseException, traceback: str | None = Non
             continue
         if reason := _PARKING_ERRORS.get(type(leaf)):
             key = getattr(leaf, "key", None)
-            advice = _ADVICE.get(type(leaf), "")
+            advice = _ADVICE.get(type(leaf), "").format(type(leaf).__name__)
             return execution.park(reason, leaf, advice, effect=key and encode_key(key), traceback=traceback)
         if is_misuse(leaf):
             return execution.park("error", leaf, traceback=traceback)
