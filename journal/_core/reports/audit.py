@@ -16,6 +16,7 @@ from journal._core.jobs.model import reading
 from journal._format import job_index as keys, records
 from journal._format.records import CallRecord, EffectEntry
 from journal._store import PAGE_RECORDS, Reader, Row, Store
+from journal.errors import describe_key
 from journal.values import Finding
 
 
@@ -110,7 +111,7 @@ def _finding(reader: Reader, kind: str, call: CallRecord, state: Row[EffectEntry
     return Finding(
         table="effects",
         position=state.position,
-        problem=f"effect {key!r} {problems[kind]}",
+        problem=f"effect {describe_key(key)} {problems[kind]}",
         kind=kind,
         handler=job.record.handler if job else None,
         id=job.record.op_id if job else None,

@@ -50,7 +50,7 @@ def _summarize(group: str, jobs: list[JobRecord]) -> FailureGroup:
 
 def group_of(job: JobRecord) -> str:
     """Return the `FailureGroup.id` of a job that has an error."""
-    text = (job.error or "").replace(repr(f"{job.handler}/{job.op_id}"), "*")
+    text = (job.error or "").replace(f"job {job.op_id!r}", "job *")
     if job.effect:
         text = text.replace(repr(decode_key(job.effect)), "*")
     kind = re.split(r"\W", text, maxsplit=1)[0]  # The name of a type may have digits.
