@@ -113,7 +113,7 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
     """Return the lines that show what a confirmation would release."""
     lines = [
         f"The journal is a restored copy from {common.format_time(restored.at)}, and starts no new effect until that is confirmed.",
-        f"Unfinished jobs that may have lost records: {restored.jobs:,}. They look up each effect before they run it.",
+        f"Jobs that may have lost records: {restored.jobs:,}. They look up each effect before they run it.",
     ]
     if restored.without_lookup:
         lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
+import shlex
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Annotated
 
 import typer
 
-from journal import EffectRecord
-from journal.admin import Admin, Duplicate
+from journal import EffectPrunedError, EffectRecord, Key
+from journal.admin import Admin, Duplicate, EffectDetail
 from journal.cli import actions, common
+
+EffectName = Annotated[
+    str | None,
+    typer.Option("--name", metavar="FUNCTION", help="Select this effect function. With an ID, it may also be a call."),
+]
 
 _HINTS = {
     "unfinished": "run recovery, call each effect again, or use `journal resolve` (exit status 1)",
@@ -19,7 +26,7 @@ _HINTS = {
 }
 _CELL_CHARS_MAX = 100
 """The maximum cell width. It fits a `Committed.effect_key` with a UUID, which has about 70 characters."""
-_COLUMNS = ("key", "phase", "attempts", "last", "via", "reason", "position")
+_COLUMNS = ("effect", "phase", "attempts", "last", "via", "reason", "position", "id")
 
 
 def effects(
@@ -44,6 +51,8 @@ def effects(
 ) -> None:
     """List effects and their states, ordered by key.
 
+    An `@app.effect` is shown as a call, with the ID of its job. `--json` prints the keys.
+
     With `--unfinished` or `--duplicates`, exits with 1 if there are any. For a health check, use `journal status`. Once
     you have dealt with an effect that happened twice, run `journal effects acknowledge`.
     """
@@ -66,13 +75,13 @@ def effects(
             records = j.effects(
                 phase="uncertain" if uncertain else None, prefix=prefix_key, after=after_key, limit=limit
             )
-        common.print_list(records, partial(_print_records, category=category), as_json)
+        common.print_list(records, partial(_print_records, Admin(j), category=category), as_json)
     if unfinished and records:
         raise typer.Exit(common.EXIT_FOUND)
 
 
-def _print_records(records: Iterable[EffectRecord], category: str) -> None:
-    rows = list(map(_format_row, records))
+def _print_records(admin: Admin, records: Iterable[EffectRecord], category: str) -> None:
+    rows = [_format_row(admin, record) for record in records]
     common.print_rows(rows, _COLUMNS)
     if rows and category and sys.stderr.isatty():
         common.warn(f"{len(rows):,} {category}: {_HINTS[category]}")
@@ -90,7 +99,7 @@ def print_duplicates(found: list[Duplicate]) -> None:
     """Print a table of known duplicates, with the result that arrived late and the one that was recorded."""
     rows = [
         (
-            common.format_key(each.effect.record.key),
+            *_names(each.effect),
             common.format_time(each.at),
             each.position,
             common.format_json(each.proof),
@@ -98,13 +107,63 @@ def print_duplicates(found: list[Duplicate]) -> None:
         )
         for each in found
     ]
-    common.print_rows(rows, ("key", "at", "position", "earlier result", "recorded result"))
+    common.print_rows(rows, ("handler", "id", "effect", "at", "position", "earlier result", "recorded result"))
+
+
+def print_effects(found: list[EffectDetail]) -> None:
+    """Print a table of effects with their jobs."""
+    common.print_rows(
+        [(*_names(each), each.record.position) for each in found], ("handler", "id", "effect", "position")
+    )
+
+
+def _names(effect: EffectDetail) -> tuple[str | None, str | None, str]:
+    return (
+        next((job.handler for job in effect.jobs), None),
+        effect.op_id and common.format_key(effect.op_id),
+        effect.call,
+    )
+
+
+def find_key(admin: Admin, target: str, name: str | None, *sources: Callable[[], list[EffectDetail]]) -> Key:
+    """Return the key of the effect that `target` names: a key, a call, or the ID of a job that has called it.
+
+    `name` is a function or a call. The first of the `sources` that has a match must have only one.
+    """
+    key = common.parse_key(target)
+    if not isinstance(key, str) or (name is None and admin.journal.record(key)):
+        return key
+    matches = ({each.record.key: each.call for each in source() if _matches(each, key, name)} for source in sources)
+    found = next(filter(None, matches), {})
+    if not found:
+        wanted = f" and the name {name}" if name else ""
+        common.fail(
+            f"no effect has the key, call or job ID {target}{wanted}; see `journal status` or `journal effects`"
+        )
+    if len(found) > 1:
+        choices = found.values() if len(set(found.values())) == len(found) else map(common.format_key, found)
+        common.fail(f"several effects match; pass --name with one of: {' '.join(map(shlex.quote, choices))}")
+    return next(iter(found))
+
+
+def _matches(effect: EffectDetail, target: str, name: str | None) -> bool:
+    targets = (effect.call, effect.op_id, *(job.id for job in effect.jobs))
+    return target in targets and name in (None, effect.name, effect.call, common.format_key(effect.record.key))
+
+
+def effects_of_job(admin: Admin, job_id: str) -> list[EffectDetail]:
+    """Return the effects of the jobs that have an ID."""
+    jobs = admin.jobs(id=common.parse_name(job_id)).jobs
+    return [effect for job in jobs for effect in admin.job(job.handler, job.id).effects]
 
 
 def acknowledge(
     path: common.JournalPath,
-    key: Annotated[str, typer.Argument(metavar="KEY", help="A key from `journal effects --duplicates`.")],
+    target: Annotated[
+        str, typer.Argument(metavar="ID", help="A job's ID, a call or a key from `journal effects --duplicates`.")
+    ],
     *,
+    name: EffectName = None,
     reason: actions.Reason,
     position: Annotated[
         int | None, typer.Option("--at", metavar="POSITION", help="Acknowledge only the duplicate at this position.")
@@ -117,12 +176,12 @@ def acknowledge(
 
     It is then no longer reported. Exits with 1 if the effect is not known to have happened twice.
     """
-    parsed = common.parse_key(key)
-    text = common.format_key(parsed)
     with actions.open_admin(path, log) as admin:
-        if not admin.acknowledge(parsed, actor=actor, reason=reason, expected_position=position):
-            common.fail(f"{text} has no such duplicate; see `journal effects --duplicates`", common.EXIT_FOUND)
-    common.print_report(f"the duplicate of {text} was acknowledged", as_json, key=parsed)
+        duplicated = [each.effect for each in admin.duplicates()]
+        key = find_key(admin, target, name, lambda: duplicated, partial(effects_of_job, admin, target))
+        if not admin.acknowledge(key, actor=actor, reason=reason, expected_position=position):
+            common.fail(f"{target} has no such duplicate; see `journal effects --duplicates`", common.EXIT_FOUND)
+    common.print_report(f"the duplicate of {target} was acknowledged", as_json, key=key)
 
 
 def _truncate(text: str) -> str:
@@ -130,13 +189,17 @@ def _truncate(text: str) -> str:
     return text if len(text) <= _CELL_CHARS_MAX else text[: _CELL_CHARS_MAX - 1] + "…"
 
 
-def _format_row(record: EffectRecord) -> tuple[object, ...]:
+def _format_row(admin: Admin, record: EffectRecord) -> tuple[object, ...]:
+    effect = None
+    with contextlib.suppress(EffectPrunedError):  # Retention may delete it during the listing.
+        effect = admin.effect(record.key)
     return (
-        _truncate(common.format_key(record.key)),
+        _truncate(effect.call if effect else common.format_key(record.key)),
         record.phase,
         record.attempts,
         common.format_time(record.last_at),
         record.via,
         record.reason and _truncate(record.reason),
         record.position,
+        effect and effect.op_id and common.format_key(effect.op_id),
     )

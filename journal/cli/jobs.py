@@ -12,6 +12,7 @@ from journal import JobInfo, JobNotFoundError
 from journal._codec.text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
+from journal.cli.effects import effects_of_job, find_key
 from journal.cli.progress import progress
 
 JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
@@ -375,7 +376,12 @@ def erase(
     job_id: OptionalJobId = None,
     *,
     stream: Annotated[str | None, typer.Option("--stream", metavar="NAME", help="Erase a whole stream.")] = None,
-    effect: Annotated[str | None, typer.Option("--effect", metavar="KEY", help="Erase one effect or step.")] = None,
+    effect: Annotated[
+        str | None,
+        typer.Option(
+            "--effect", metavar="KEY", help="Erase one effect or step. With an ID, name a function or a call."
+        ),
+    ] = None,
     reason: actions.Reason,
     handler: HandlerName = None,
     position: actions.Position = None,
@@ -389,15 +395,21 @@ def erase(
     remain, so nothing runs again. Asks for confirmation on a terminal. Run `journal store vacuum` afterwards to remove
     the old bytes from the disk.
     """
-    targets = [target for target in (job_id, stream, effect) if target is not None]
-    if len(targets) != 1 or (job_id is None and (handler, position) != (None, None)):
-        common.fail("pass exactly one of ID, --stream and --effect; --handler and --at need an ID")
+    targets = [target for target in (effect, job_id, stream) if target is not None]
+    is_job = stream is None and effect is None
+    if not targets or (stream is not None and len(targets) > 1) or (not is_job and (handler, position) != (None, None)):
+        common.fail("pass exactly one of ID, --stream and --effect, or ID with --effect; --handler and --at need a job")
     with actions.open_admin(path, log) as admin:
-        actions.confirm(f"Permanently erase the content of {targets[0]}?")
+        actions.confirm(f"Permanently erase the content of {' of '.join(targets)}?")
         if stream is not None:
             count = admin.erase_stream(common.parse_name(stream), actor=actor, reason=reason)
         elif effect is not None:
-            count = admin.erase_effect(common.parse_key(effect), actor=actor, reason=reason)
+            key = (
+                common.parse_key(effect)
+                if job_id is None
+                else find_key(admin, job_id, effect, lambda: effects_of_job(admin, job_id))
+            )
+            count = admin.erase_effect(key, actor=actor, reason=reason)
         else:
             handler = handler or _find(admin, targets[0], None, ", or pass --handler if its handler is retired").handler
             count = admin.erase(

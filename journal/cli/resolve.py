@@ -12,8 +12,7 @@ import typer
 import journal
 from journal.admin import Admin, EffectDetail
 from journal.cli import actions, common
-from journal.cli.progress import progress
-from journal.cli.status import print_effects
+from journal.cli.effects import EffectName, effects_of_job, find_key, print_effects
 
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
 
@@ -23,6 +22,11 @@ _MEANINGS: Final = {
     journal.NotPerformed: "it did not happen and may run again",
     journal.Uncertain: "its outcome cannot be determined",
 }
+_ANSWERS: Final[dict[str, Outcome]] = {
+    "yes": journal.Accepted(None),
+    "no": journal.NotPerformed(""),
+    "unknown": journal.Uncertain(),
+}
 _DUPLICATE_WARNING: Final = (
     "an effect that is recorded as not performed runs again; "
     "if it did happen, or its request is still on its way, it then happens twice"
@@ -31,10 +35,17 @@ _DUPLICATE_WARNING: Final = (
 
 def resolve(
     path: common.JournalPath,
-    key: Annotated[str | None, typer.Argument(metavar="[KEY]", help="The effect key.", show_default=False)] = None,
+    target: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[ID]", help="A job's ID, a call such as 'mail(invoice=7)', or a key.", show_default=False
+        ),
+    ] = None,
     *,
-    every: Annotated[bool, typer.Option("--all", help="Resolve all uncertain and stalled effects.")] = False,
-    name: Annotated[str | None, typer.Option("--name", metavar="NAME", help="Select only this `App` effect.")] = None,
+    every: Annotated[
+        bool, typer.Option("--all", help="Resolve all uncertain effects of the `--name` function.")
+    ] = False,
+    name: EffectName = None,
     prefix: Annotated[
         str | None, typer.Option("--prefix", metavar="KEY", help="Select only keys with this prefix.")
     ] = None,
@@ -69,19 +80,22 @@ def resolve(
 ) -> None:
     """Record whether uncertain effects happened, after you have checked with the provider.
 
-    Without a key or `--all`, the command asks you about each effect that is uncertain, or stalled (unfinished, with no
-    worker to continue it). Otherwise, pass an outcome and `--reason`; this asks for confirmation on a terminal.
+    Without an ID or `--all`, the command asks you about each uncertain effect. Otherwise, pass an outcome and
+    `--reason`; this asks for confirmation on a terminal. `--all` first prints the effects. It never selects one that
+    `journal retry` would continue.
 
     If a result has the wrong type and parks its job, resolve the effect again with `--accepted` to correct it.
 
     Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
-    has_target = every or key is not None
-    if key is not None and (every or name or prefix):
-        common.fail("a key cannot be combined with --all, --name or --prefix")
-    if (has_outcome and not has_target) or (key is None and position is not None):
-        common.fail("an outcome needs a key or --all, and --at needs a key")
+    has_target = every or target is not None
+    if target is not None and (every or prefix):
+        common.fail("an ID cannot be combined with --all or --prefix")
+    if every and name is None:
+        common.fail("--all needs --name with one effect function; `journal status` lists them")
+    if (has_outcome and not has_target) or (target is None and position is not None):
+        common.fail("an outcome needs an ID or --all, and --at needs an ID")
     if resend and not_performed is None:
         common.fail("--resend needs --not-performed")
     outcome = None
@@ -90,55 +104,62 @@ def resolve(
         if not (reason or dry_run):
             common.fail("missing option '--reason'; state how you determined the outcome")
     with actions.open_admin(path, log, readonly=dry_run) as admin, _storable():
-        if key is None:
+        if target is not None:
+            effects = selected = [_find(admin, target, name, outcome, resend, position)]
+        else:
             selected = admin.attention(name=name, prefix=common.parse_prefix(admin.journal, prefix), limit=None)
             effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
-        else:
-            effects = selected = [_find(admin, common.parse_key(key), outcome, resend, position)]
         if not selected:
-            common.warn("no uncertain or stalled effect matches")
-        if dry_run:
+            common.warn("no uncertain effect matches; for parked jobs, see `journal status`")
+        if dry_run or every:
             common.print_list(effects, print_effects, as_json)
+        if dry_run:
             return
-        if outcome is not None and effects:
-            _confirm(effects, outcome)
-        has_skipped = len(effects) < len(selected)
-        with progress("resolving", len(effects), hidden=as_json or outcome is None) as on_progress:
-            for done, effect in enumerate(effects):
-                on_progress(done)
-                answer = _ask(admin, effect, reason) if outcome is None else (outcome, reason or "", resend)
-                try:
-                    if answer:
-                        _record(admin, effect, answer, actor, as_json)
-                except _REFUSALS as error:
-                    if key is not None:
-                        raise
-                    has_skipped = True
-                    common.warn(f"skipped {error}")
-    if has_skipped:
-        raise typer.Exit(common.EXIT_FOUND)
+        skipped = len(selected) - len(effects)
+        if outcome is None:
+            skipped += _ask_each(admin, effects, reason, actor, as_json)
+        elif target is not None:
+            _confirm(effects, outcome, resend)
+            _record(admin, effects[0], (outcome, reason or "", resend), actor, as_json)
+        elif effects:
+            _confirm(effects, outcome, resend)
+            shown = [effect.record.position for effect in effects]
+            applied = admin.resolve_all(name or "", shown, outcome, actor=actor, reason=reason or "", resend=resend)
+            skipped += applied.skipped
+            text = f"resolved {common.format_count(applied.changed, 'effect')}"
+            common.print_report(text, as_json, changed=applied.changed, skipped=skipped)
+    if skipped:
+        common.fail(f"skipped {common.format_count(skipped, 'effect')}; see `journal status`", common.EXIT_FOUND)
 
 
-def _find(admin: Admin, key: journal.Key, outcome: Outcome | None, resend: bool, position: int | None) -> EffectDetail:
-    """Read an effect, and exit if the outcome would be refused."""
+def _find(
+    admin: Admin, target: str, name: str | None, outcome: Outcome | None, resend: bool, position: int | None
+) -> EffectDetail:
+    """Read an effect, and exit if the outcome would be refused. A job's uncertain effects come before its others."""
+    key = find_key(admin, target, name, partial(admin.attention, limit=None), partial(effects_of_job, admin, target))
     effect = admin.effect(key)
     if effect is None:
-        if held := [each.record.key for each in admin.attention(limit=None) if each.op_id == key]:
-            common.fail(
-                f"{common.format_key(key)} is an ID; pass the key of its effect: {' or '.join(map(common.format_key, held))}"
-            )
         common.fail(common.unknown_key_message(key))
-    if outcome is not None:
-        expected = effect.record.position if position is None else position
-        admin.check_resolve(key, outcome, resend=resend, expected_position=expected)
+    if outcome is not None and position is not None:
+        admin.check_resolve(key, outcome, resend=resend, expected_position=position)
+    elif outcome is not None and (refusal := _refusal(admin, effect, outcome, resend)):
+        common.fail(refusal)
     return effect
 
 
-def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> Exception | None:
+def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> str | None:
+    record = effect.record
+    needs_running = effect.name and record.phase == "failed" and (_holds_job(effect) or not effect.may_have_happened)
+    if needs_running and isinstance(outcome, journal.Accepted):
+        remedy = "`journal retry`" if _holds_job(effect) else "--not-performed with --resend"
+        return (
+            f"{effect.call} has failed, and --accepted would count it as done WITHOUT RUNNING IT; use {remedy}. "
+            f"Only if the provider has a record of it, resolve it alone with --at {record.position}"
+        )
     try:
-        admin.check_resolve(effect.record.key, outcome, resend=resend, expected_position=effect.record.position)
+        admin.check_resolve(record.key, outcome, resend=resend, expected_position=record.position)
     except _REFUSALS as error:
-        return error
+        return str(error)
     return None
 
 
@@ -148,32 +169,58 @@ def _is_allowed(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bo
     return refusal is None
 
 
-def _confirm(effects: list[EffectDetail], outcome: Outcome) -> None:
-    first = effects[0].record
+def _confirm(effects: list[EffectDetail], outcome: Outcome, resend: bool) -> None:
     if isinstance(outcome, journal.NotPerformed):
         common.warn(_DUPLICATE_WARNING)
-    subject = f"For each of {len(effects):,} effects: record"
-    if len(effects) == 1:
-        subject = f"{common.format_key(first.key)} is in phase {first.phase}. Record"
+        if not resend:
+            _warn_if_unsent(effects)
+    subject = (
+        f"{_describe(effects[0])}. Record" if len(effects) == 1 else f"For each of {len(effects):,} effects: record"
+    )
     actions.confirm(f"{subject} that {_MEANINGS[type(outcome)]}?")
+
+
+def _warn_if_unsent(effects: list[EffectDetail]) -> None:
+    """Warn if no job will run one of the effects again after it is recorded as not performed."""
+    effect = next((each for each in effects if not _holds_job(each)), None)
+    if effect is None:
+        return
+    if effect.can_resend:
+        advice = "To send it now, add --resend."
+    elif effect.name:
+        advice = "Its arguments are not all stored, so the application must make that call."
+    else:
+        advice = "If recovery has passed its operation, run recover(0, ...) before compacting it."
+    common.warn(f"no job waits for {effect.call}, so only the next call with its key runs it. {advice}")
+
+
+def _ask_each(admin: Admin, effects: list[EffectDetail], reason: str | None, actor: str, as_json: bool) -> int:
+    """Record the operator's answer for each effect, and return the number of answers that were refused."""
+    refused = 0
+    for effect in effects:
+        try:
+            if answer := _ask(admin, effect, reason):
+                _record(admin, effect, answer, actor, as_json)
+        except _REFUSALS as error:
+            refused += 1
+            common.warn(f"skipped {error}")
+    return refused
 
 
 def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] | None:
     """Return the operator's outcome, reason and whether to resend, or `None` to skip the effect."""
-    prompt = partial(typer.prompt, err=True)
-    common.warn(
-        f"{common.format_key(effect.record.key)} is {effect.record.phase} since {common.format_time(effect.record.last_at)}"
-    )
-    for label, value in (("id", effect.op_id), ("operation", effect.operation), ("arguments", effect.arguments)):
+    prompt, record = partial(typer.prompt, err=True), effect.record
+    common.warn(f"{_describe(effect)}, since {common.format_time(record.last_at)}")
+    for label, value in (
+        ("input", effect.arguments or effect.operation),
+        ("error", record.error),
+        ("result", record.proof),
+    ):
         if value is not None:
             common.warn(f"  {label}: {common.format_json(value)}")
-    refusal = _refusal(admin, effect, journal.NotPerformed(""))
-    if effect.record.phase == "accepted":
-        common.warn(f"  result: {common.format_json(effect.record.proof)}")
-        choices = ["yes", "skip"]
-    else:
-        common.warn(f"  {refusal or _DUPLICATE_WARNING}")
-        choices = ["yes", "unknown", "skip"] if refusal else ["yes", "no", "unknown", "skip"]
+    refusals = {answer: _refusal(admin, effect, outcome) for answer, outcome in _ANSWERS.items()}
+    common.warn(f"  {refusals['yes'] or refusals['no'] or _DUPLICATE_WARNING}")
+    choices = [*(answer for answer in refusals if refusals[answer] is None), "skip"]
     answer = None
     while answer not in choices:
         answer = prompt(f"Did it happen? ({', '.join(choices)})", default="skip")
@@ -181,44 +228,33 @@ def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcom
         return None
     why: str = reason or prompt("How did you determine that?")
     if answer == "yes":
-        return (
-            journal.Accepted(
-                actions.parse_json(
-                    prompt("Its result, as JSON of the function's return type (null for None)"), "the result"
-                )
-            ),
-            why,
-            False,
-        )
+        result = prompt("Its result, as JSON of the function's return type (null for None)")
+        return journal.Accepted(actions.parse_json(result, "the result")), why, False
     if answer == "unknown":
         return journal.Uncertain(), why, False
     outcome = journal.NotPerformed(why)
-    may_resend = _refusal(admin, effect, outcome, resend=True) is None
-    return outcome, why, may_resend and (_holds_job(effect) or typer.confirm("Resend it?", err=True))
+    if _refusal(admin, effect, outcome, resend=True):
+        _warn_if_unsent([effect])
+        return outcome, why, False
+    return outcome, why, _holds_job(effect) or typer.confirm("Resend it?", err=True)
 
 
 def _holds_job(effect: EffectDetail) -> bool:
     return any(job.key == effect.record.key for job in effect.jobs)
 
 
+def _describe(effect: EffectDetail) -> str:
+    return effect.call if effect.op_id is None else f"{effect.call} of {common.format_key(effect.op_id)}"
+
+
 def _record(admin: Admin, effect: EffectDetail, answer: tuple[Outcome, str, bool], actor: str, as_json: bool) -> None:
     (outcome, reason, resend), key = answer, effect.record.key
     admin.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=effect.record.position)
     settled = admin.journal.record(key) or effect.record
-    if as_json:
-        common.print_json(settled)
-    elif isinstance(outcome, journal.NotPerformed) and (resend or _holds_job(effect)):
-        common.print_line(f"{common.format_key(key)} was recorded as not performed; a worker will run it again")
-    else:
-        common.print_line(f"{common.format_key(key)} was recorded as {settled.phase} at position {settled.position}")
-        if isinstance(outcome, journal.NotPerformed):
-            if effect.can_resend:
-                advice = "To send it now, add --resend."
-            elif effect.name:
-                advice = "Its arguments are not all stored, so the application must make that call."
-            else:
-                advice = "If recovery has passed its operation, run recover(0, ...) before compacting it."
-            common.warn(f"the next call with this key runs the effect. {advice}")
+    text = f"{settled.phase} at position {settled.position}"
+    if isinstance(outcome, journal.NotPerformed) and (resend or _holds_job(effect)):
+        text = "not performed; a worker will run it again"
+    common.print_item(settled, f"{_describe(effect)} was recorded as {text}", as_json)
 
 
 @contextlib.contextmanager

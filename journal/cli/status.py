@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Final
 
@@ -17,6 +18,8 @@ from journal.cli.schedules import print_schedules
 _LISTED_MAX: Final = 10
 """The most rows in each list, so that the output stays short."""
 _ERROR_CHARS_MAX: Final = 160
+_EFFECTS_MAX: Final = 500
+"""The most uncertain effects that are grouped without `--full`, because each takes several reads."""
 
 
 def status(
@@ -29,11 +32,12 @@ def status(
 ) -> None:
     """Show what is wrong, the backlog and the workers.
 
-    Parked and retrying jobs are grouped by their error.
+    "Fix and retry" groups the parked jobs by their error. "Check the provider" groups the uncertain effects by their
+    function. Each group ends with the command to run.
 
-    Exits with 1 if something needs an operator: a job is parked; an effect is uncertain, happened twice, or is stalled
-    (no worker will continue it); the journal refused a submission from your own transaction (an outbox entry); a
-    restore is not confirmed; the disk is full; or a dead worker has left jobs that no other worker can take over.
+    Exits with 1 if something needs an operator: a job is parked; an effect is uncertain or happened twice; the journal
+    refused a submission from your own transaction (an outbox entry); a restore is not confirmed; the disk is full; or a
+    dead worker has left jobs that no other worker can take over.
 
     If jobs are due but have no worker, the command only warns.
     """
@@ -43,25 +47,28 @@ def status(
         if as_json:
             common.print_json(vars(current) | {"failures": admin.failures()})
         else:
-            _print_status(admin, current, None if full else _LISTED_MAX)
+            _print_status(admin, current, shlex.quote(str(path)), None if full else _LISTED_MAX)
     if current.needs_operator:
         raise typer.Exit(common.EXIT_FOUND)
 
 
-def _print_status(admin: Admin, current: Status, limit: int | None) -> None:
+def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -> None:
     common.print_line(
         "An operator is needed." if current.needs_operator else "Nothing is waiting for an operator's decision."
     )
     for line in _notices(current, limit):
         common.print_line(line)
-    if groups := admin.failures():
-        print("\nParked and retrying jobs (see `journal show EXAMPLE`, and `journal retry --all --group GROUP`)")
-        columns = ("group", "jobs", "handler", "status", "reason", "effect", "example", "error")
-        _print_list([_group_row(group) for group in groups], columns, limit)
-    if count := current.uncertain:
-        print(f"\nEffects: {current.uncertain:,} uncertain (see `journal resolve`)")
-        print_effects(admin.attention(limit=limit))
-        _print_omitted(count, limit)
+    groups = admin.failures()
+    if current.to_retry:
+        print(f"\nFix and retry: {common.format_count(current.to_retry, 'parked job')}")
+        _print_groups([group for group in groups if group.status == "parked"], path, limit)
+    if current.uncertain:
+        print(f"\nCheck the provider: {common.format_count(current.uncertain, 'uncertain effect')}")
+        _print_uncertain(admin.attention(limit=limit and _EFFECTS_MAX), path, limit)
+        _print_omitted(current.uncertain, limit and _EFFECTS_MAX)
+    if retrying := [group for group in groups if group.status != "parked"]:
+        print("\nRetrying without an operator")
+        _print_groups(retrying, path, limit)
     if current.duplicates:
         print(f"\nKnown duplicates: {current.duplicates:,} (see `journal effects acknowledge`)")
         print_duplicates(admin.duplicates()[:limit])
@@ -106,16 +113,41 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
         yield f"Overdue jobs: {current.overdue:,} (past a run_timeout or cancelled, and still in a call)"
     if call := current.oldest_call:
         age = common.format_duration(current.at - call.started_at)
-        yield f"The oldest running call is {common.format_key(call.key)}, for {age} on {call.worker}."
+        yield f"The oldest running call is {call.name or common.format_key(call.key)}, for {age} on {call.worker}."
     if current.outbox or current.refused:
         waited = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
         yield f"Outbox entries: {current.outbox:,} waiting{waited}, {current.refused:,} refused"
 
 
-def _group_row(group: FailureGroup) -> tuple[object, ...]:
-    error = group.error if len(group.error) <= _ERROR_CHARS_MAX else f"{group.error[:_ERROR_CHARS_MAX]}…"
-    example = common.format_key(group.example)
-    return group.id, f"{group.count:,}", group.handler, group.status, group.reason, group.effect, example, error
+def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> None:
+    for group in groups[:limit]:
+        jobs, example = common.format_count(group.count, "job"), shlex.quote(common.format_key(group.example))
+        place = f" at {group.effect}" if group.effect else ""
+        common.print_line(f"  {jobs} of {group.handler}{place} ({group.reason or group.status}), such as {example}")
+        _print_error(group.error)
+        if group.reason in ("diverged", "uncertain"):  # A plain retry would park these again.
+            common.print_line(f"    journal show {path} {example}")
+        elif group.status == "parked":
+            common.print_line(f"    journal retry {path} --all --group {group.id} --reason fixed")
+    _print_omitted(len(groups), limit)
+
+
+def _print_uncertain(effects: list[EffectDetail], path: str, limit: int | None) -> None:
+    for name in dict.fromkeys(effect.name for effect in effects):
+        group = [effect for effect in effects if effect.name == name]
+        common.print_line(f"  {common.format_count(len(group), 'call')} of {name or 'the event journal'}")
+        _print_error(group[0].record.error or "No error was recorded.")
+        for effect in group[:limit]:
+            note = "" if effect.may_have_happened else "  (did not happen; no caller is left to repeat it)"
+            common.print_line(
+                f"      {common.format_key(effect.op_id) if effect.op_id else 'no job'}  {effect.call}{note}"
+            )
+        _print_omitted(len(group), limit, "      ")
+        common.print_line(f"    journal resolve {path}{f' --name {shlex.quote(name)}' if name else ''}")
+
+
+def _print_error(error: str) -> None:
+    common.print_line(f"    {error[:_ERROR_CHARS_MAX]}{'…' if len(error) > _ERROR_CHARS_MAX else ''}")
 
 
 def _limit_row(limit: LimitStatus) -> tuple[object, ...]:
@@ -162,21 +194,6 @@ def _print_list(rows: Sequence[Sequence[Any]], columns: Sequence[str], limit: in
     _print_omitted(len(rows), limit)
 
 
-def _print_omitted(count: int, limit: int | None) -> None:
+def _print_omitted(count: int, limit: int | None, indent: str = "") -> None:
     if limit is not None and count > limit:
-        common.print_line(f"and {count - limit:,} more; pass --full to see all")
-
-
-def print_effects(effects: list[EffectDetail]) -> None:
-    """Print a table of effects with their arguments, or with their operations if they have none."""
-    rows = [
-        (
-            common.format_key(each.record.key),
-            each.record.phase,
-            each.record.position,
-            each.op_id,
-            common.format_json(each.arguments or each.operation),
-        )
-        for each in effects
-    ]
-    common.print_rows(rows, ("key", "phase", "position", "id", "input"))
+        common.print_line(f"{indent}and {count - limit:,} more; pass --full to see all")

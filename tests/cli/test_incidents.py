@@ -7,7 +7,7 @@ import re
 import shlex
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from datetime import UTC, datetime
 from pathlib import Path
 from types import ModuleType
@@ -19,7 +19,7 @@ from typer.testing import CliRunner, Result
 import journal
 from journal.cli.app import app
 from tests.support.cli import run, run_json
-from tests.support.incident import Collector, abandon_job, handler_of
+from tests.support.incident import Collector, Outage, abandon_job, handler_of
 
 Command = Callable[..., Result]
 
@@ -49,9 +49,7 @@ def ids(result: Result) -> list[str]:
 def test_outage_is_one_group_that_one_command_retries(collector: Collector, command: Command) -> None:
     collector.park("in-1", "in-2", "in-3")
     collector.park("lost", failure=TimeoutError)
-    (group,) = re.findall(
-        r"^(\w+) +3 +collect +parked .* in-1 +ConnectionError", command("status", 1).stdout, re.MULTILINE
-    )
+    (group,) = re.findall(r"--group (\w+)", command("status", 1).stdout)
     assert json.loads(command("status --json", 1).stdout)["failures"][0]["id"] == group
     assert command("show in-1").stdout.count("in request_payment") == 1
 
@@ -66,6 +64,35 @@ def test_outage_is_one_group_that_one_command_retries(collector: Collector, comm
     collector.app.recover()
     assert collector.charges == ["in-1", "in-2", "in-3"]
     assert "left out 1 job with an uncertain effect" in command("retry --all --reason again").stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost", [(), range(0, Outage.MAILS, 3)], ids=["all-delivered", "some-delivered"])
+def test_outage_of_bank_and_mailer_is_cleared_with_two_commands(tmp_path: Path, lost: Collection[int]) -> None:
+    with Outage(tmp_path / "j", lost) as outage:
+        outage.app.close()
+        status = run("status", outage.location).stdout
+        screen = "\n".join(line[:80] for line in status.splitlines())
+        assert re.search(r"Fix and retry: 100 parked jobs\n.*\n +HTTPStatusError: .*503", screen)
+        assert re.search(r"Check the provider: 24 uncertain effects\n.*\n +HTTPStatusError: .*504", screen)
+        assert not re.search(
+            "stalled|unresolved|unfinished|intent|proof", status + run("status", "--help").stdout, re.IGNORECASE
+        )
+
+        accept_all = ["resolve", outage.location, "--all", "--accepted", "null", "--reason", "checked"]
+        assert run(*accept_all).exit_code == 2
+        assert "no uncertain effect matches" in run(*accept_all, "--name", "transfer").stderr
+        assert run("status", outage.location).stdout.count("100 parked jobs") == 1
+
+        retry, ask = (shlex.split(line) for line in re.findall(r"^ +journal (.*)", status, re.MULTILINE))
+        assert run(*retry).stdout == "retried 100 jobs\n"
+        if lost:
+            invoices = [each["arguments"]["invoice"] for each in run_json(*ask, "--dry-run")]
+            answers = "".join("yes\nnull\n" if invoice in outage.mails else "no\n" for invoice in invoices)
+            assert CliRunner().invoke(app, [*ask, "--reason", "checked"], input=answers).exit_code == 0
+        else:
+            assert re.search(r"remind +remind-7 +mail\(invoice=7\)", run(*accept_all, "--name", "mail").stdout)
+        outage.assert_cleared()
 
 
 def test_status_fails_until_the_job_of_a_dead_worker_is_taken_over(tmp_path: Path) -> None:
@@ -213,7 +240,7 @@ def test_known_duplicate_is_listed_until_it_is_acknowledged(collector: Collector
     assert '"ch-late"' in command("status", 1).stdout
     assert json.loads(command("effects --duplicates --json", 1).stdout)["proof"] == "ch-late"
 
-    command(f"effects acknowledge {key} --reason refunded")
+    command("effects acknowledge a --name charge --reason refunded")
 
     command(f"effects acknowledge {key} --reason refunded", 1)
     command("status")
@@ -260,7 +287,7 @@ def test_long_lists_are_shortened_unless_full(collector: Collector, command: Com
     collector.park(*"abcdefghijkl", failure=TimeoutError)
 
     assert "and 2 more; pass --full" in command("status", 1).stdout
-    assert command("status --full", 1).stdout.count(',"charge",') == 12
+    assert command("status --full", 1).stdout.count("charge(invoice=") == 12
 
 
 @pytest.mark.postgres

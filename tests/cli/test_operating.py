@@ -3,6 +3,7 @@
 import contextlib
 import json
 import logging
+import re
 import shlex
 from collections.abc import Callable
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from journal import App
+from journal.admin import Admin
 from journal.cli.app import app
 from tests.support.cli import LogFile, run, run_json
 from tests.support.mailer import Mailer
@@ -34,7 +36,7 @@ def command(mailer: Mailer, monkeypatch: pytest.MonkeyPatch) -> Command:
 
 def test_uncertain_mails_are_found_and_resent_in_bulk(mailer: Mailer, command: Command) -> None:
     mailer.run("order-7", "mail:bob", "mail:eve", "letter:bob", failure=TimeoutError)
-    assert 'order-7  {"to":"eve","text":"hello"}' in command("status", 1).stdout
+    assert 'order-7  mail(to="eve", text="hello")' in command("status", 1).stdout
     assert "job parked" in command("show order-7").stdout
     assert "order-7" in command("show \"('mail', 'bob')\"").stdout
     assert len(command("effects --prefix mail --json").stdout.splitlines()) == 2
@@ -45,6 +47,34 @@ def test_uncertain_mails_are_found_and_resent_in_bulk(mailer: Mailer, command: C
     assert "happens twice" in command(resend).stderr
     mailer.recover()
     assert sorted(mailer.attempts[3:]) == ["bob", "eve"]
+
+
+def test_effect_is_selected_by_its_job_and_call(mailer: Mailer, command: Command) -> None:
+    mailer.run("a", "mail:bob", "mail:eve", "secret:bob", failure=TimeoutError)
+    choices = command("resolve a --name mail --uncertain --reason r", 2).stderr.partition("one of: ")[2]
+    assert shlex.split(choices) == ['mail(to="bob", text="hello")', 'mail(to="eve", text="hello")']
+
+    command(f"resolve a --name {shlex.quote(shlex.split(choices)[1])} --accepted '\"m-1\"' --reason r")
+    command("resolve a --name secret --uncertain --reason r")
+    assert [effect.record.key for effect in mailer.admin.attention()] == [("mail", "bob")]
+    command("resolve a --uncertain --reason r")
+
+    assert re.search(r'mail\(to="eve", text="hello"\) +accepted .* a', command("effects").stdout)
+    command(f"erase a --effect {shlex.quote(shlex.split(choices)[1])} --reason r")
+    assert "m-1" not in mailer.content()
+
+
+def test_effect_that_did_not_happen_is_accepted_only_at_its_position(mailer: Mailer, command: Command) -> None:
+    job = mailer.run("a", "letter:bob", failure=ConnectionRefusedError)
+    mailer.recover(1, ConnectionRefusedError)
+    accept = "resolve a --accepted '\"by hand\"' --reason r"
+
+    refusal = command(accept, 2).stderr
+    assert "WITHOUT RUNNING IT; use `journal retry`" in refusal
+    assert job.info().status == "parked"
+
+    command(f"{accept} --at {refusal.split()[-1]}")
+    assert "perform it by hand" in command("resolve a --not-performed mistake --reason r", 2).stderr
 
 
 def test_interactive_resolution_asks_about_each_effect(mailer: Mailer, command: Command) -> None:
@@ -92,6 +122,8 @@ def test_invalid_command_changes_nothing(mailer: Mailer, command: Command) -> No
         "retire fulfill": "copy, fulfil",
         "erase a --stream orders": "exactly one",
         "resolve --uncertain": "--all",
+        "resolve --all --uncertain": "--all needs --name",
+        "resolve b --uncertain": "no effect has the key, call or job ID b",
         """resolve '["secret","bob"]' --not-performed lost --resend""": "not all stored",
     }.items():
         assert message in command(f"{line} --reason checked", 2).stderr
@@ -126,7 +158,8 @@ def test_bulk_resend_skips_an_effect_whose_result_was_rejected(mailer: Mailer, c
     mailer.run("a", "mail:eve", failure=TimeoutError)
     mailer.text = "x" * 70_000
     mailer.run("b", "letter:bob")
-    result = command("resolve --all --not-performed lost --resend --reason checked", 1)
+    command("resolve --all --name mail --not-performed lost --resend --reason checked")
+    result = command("resolve --all --name letter --not-performed lost --resend --reason checked", 1)
     mailer.recover()
     assert mailer.attempts == ["eve", "bob", "eve"]
     assert "resolve it as accepted" in result.stderr
@@ -137,8 +170,8 @@ def test_resolve_never_offers_what_would_be_refused(mailer: Mailer, command: Com
     mailer.text = "x" * 70_000
     mailer.run("b", "letter:bob")
 
-    preview = command("resolve --all --not-performed lost --resend --dry-run --json")
-    assert [json.loads(line)["name"] for line in preview.stdout.splitlines()] == ["mail"]
+    preview = command("resolve --all --name secret --not-performed lost --resend --dry-run --json")
+    assert preview.stdout == ""
     assert "not all stored" in preview.stderr
     asked = command("resolve --reason checked", answers="no\nskip\nskip\nno\n").stderr
     assert (asked.count("(yes, unknown, skip)"), asked.count("happens twice"), "Resend it?" in asked) == (2, 2, False)
@@ -167,7 +200,6 @@ def test_mistaken_command_names_the_next_step(mailer: Mailer, command: Command) 
     mailer.run("a", "letter:bob", failure=TimeoutError)
     mailer.run("b", "secret:eve", "wait:approval", failure=TimeoutError)
     for line, status, message in [
-        ("resolve a --uncertain", 2, '["letter","bob"]'),
         ("retry a", 0, "journal resolve"),
         ("deliver b approve", 0, "waiting for 'approval'"),
         ("resolve --all --name secret --not-performed lost", 0, "the application must"),
@@ -177,7 +209,11 @@ def test_mistaken_command_names_the_next_step(mailer: Mailer, command: Command) 
 
 @pytest.mark.parametrize(
     "arguments, answers",
-    [(['["mail","lost"]', "--accepted", '"7"'], ""), (["--all", "--accepted", '"7"'], ""), ([], 'yes\n"7"\n')],
+    [
+        (['["mail","lost"]', "--accepted", '"7"'], ""),
+        (["--all", "--name=mail", "--accepted", '"7"'], ""),
+        ([], 'yes\n"7"\n'),
+    ],
     ids=["key", "all", "interactive"],
 )
 def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: list[str], answers: str) -> None:
@@ -193,8 +229,10 @@ def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: li
 
     with contextlib.closing(shop):
         job = welcome.submit("lost", id="a")
-        for options, typed in (["--all", "--accepted", "7"], ""), (arguments, answers):
+        for options, typed in (["a", "--accepted", "7"], ""), (arguments, answers):
             shop.recover()
+            status = Admin(shop.journal).status()
+            assert (status.to_retry, status.uncertain) == (0, 1)
             shop.close()
             result = CliRunner().invoke(app, [*resolve, *options], input=typed)
             assert result.exit_code == 0, result.output

@@ -46,7 +46,10 @@ from journal.errors import (
 )
 from journal.values import Accepted, Restored, Uncertain
 
-_IS_ACCEPTED: Final = "it is accepted and cannot be resolved; clear it to run it again"
+_IS_ACCEPTED: Final = (
+    "it is accepted and cannot be resolved again, because its result may be in use; "
+    "if it did not really happen, perform it by hand (no command reruns it; in Python, see Journal.clear_effect)"
+)
 
 
 def resolve(

@@ -25,7 +25,7 @@ from journal.errors import InvalidCompactionError
 from journal.values import SavedCursor
 
 DUPLICATE: Final = "has happened twice; use `journal effects acknowledge` once you have dealt with that"
-_UNFINISHED: Final = "is unfinished; recover, resolve or clear it"
+_UNFINISHED: Final = "is unfinished; recover or resolve it"
 
 
 # Effects and steps

@@ -7,6 +7,7 @@ import pytest
 
 import journal
 from journal import (
+    Accepted,
     App,
     EffectConflictError,
     EffectUnresolvedError,
@@ -260,6 +261,7 @@ def test_direct_call_that_a_worker_finds_not_performed_needs_an_operator(service
     service.recover()
     admin = Admin(service.app.journal)
     assert [(effect.record.phase, effect.can_resend) for effect in admin.attention()] == [("failed", True)]
+    assert admin.resolve_all("mail", [admin.attention()[0].record.position], Accepted("sent"), **BY).skipped == 1
     assert admin.status().needs_operator
     admin.resolve(MAIL, LOST, **BY)
     assert not admin.status().needs_operator

@@ -12,7 +12,16 @@ from zoneinfo import ZoneInfoNotFoundError
 import pytest
 
 import journal
-from journal import App, EffectConflictError, EffectInFlightError, JournalFullError, NotPerformed, Retry, RetryAfter
+from journal import (
+    Accepted,
+    App,
+    EffectConflictError,
+    EffectInFlightError,
+    JournalFullError,
+    NotPerformed,
+    Retry,
+    RetryAfter,
+)
 from journal.admin import Admin, Applied, LimitStatus
 from journal.testing import ManualClock
 from tests.support.apps import Service
@@ -44,6 +53,21 @@ def test_errors_that_differ_only_in_ids_form_one_group(collector: Collector) -> 
     assert (status.parked, status.to_retry, status.uncertain) == (5, 3, 2)
     assert groups[0].error == "ConnectionError: the provider is down (invoice 7)"
     assert [job.id for job in collector.admin.jobs(group=groups[0].id).jobs] == ["nine", "in_8", "7"]
+
+
+def test_bulk_resolution_takes_only_the_shown_uncertain_effects_of_one_function(collector: Collector) -> None:
+    collector.park("refused")
+    collector.park("shown", "changed", "unseen", failure=TimeoutError)
+    collector.method = "debit"
+    collector.park("other", failure=TimeoutError)
+    admin = collector.admin
+    records = {name: admin.job("collect", name).effects[0].record for name in ("refused", "shown", "changed", "other")}
+    admin.resolve(records["changed"].key, LOST, **BY)
+
+    applied = admin.resolve_all("charge", [each.position for each in records.values()], Accepted("ch-1"), **BY)
+
+    assert (applied.changed, applied.skipped) == (1, 3)
+    assert sorted(str(effect.op_id) for effect in admin.attention()) == ["other", "unseen"]
 
 
 def test_errors_with_other_words_or_types_form_other_groups(app: App) -> None:
