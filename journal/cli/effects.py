@@ -151,9 +151,9 @@ def _matches(effect: EffectDetail, target: str, name: str | None) -> bool:
     return target in targets and name in (None, effect.name, effect.call, common.format_key(effect.record.key))
 
 
-def effects_of_job(admin: Admin, job_id: str) -> list[EffectDetail]:
+def effects_of_job(admin: Admin, job_id: str, handler: str | None = None) -> list[EffectDetail]:
     """Return the effects of the jobs that have an ID."""
-    jobs = admin.jobs(id=common.parse_name(job_id)).jobs
+    jobs = admin.jobs(handler=handler, id=common.parse_name(job_id)).jobs
     return [effect for job in jobs for effect in admin.job(job.handler, job.id).effects]
 
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
+from functools import partial
 from typing import Annotated, Any, Literal, cast
 
 import typer
 from msgspec.structs import replace
 
-from journal import JobInfo, JobNotFoundError
+from journal import EffectPrunedError, JobInfo, JobNotFoundError
 from journal._codec.text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
@@ -74,7 +76,7 @@ def jobs(
         if job_id is not None:
             filters["id"] = common.parse_name(job_id)
         page = admin.jobs(**filters, after=after, limit=limit)
-    common.print_list(page.jobs, print_jobs, as_json)
+        common.print_list(page.jobs, partial(print_jobs, admin), as_json)
     if page.next:
         common.warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
 
@@ -92,7 +94,7 @@ def _filters(admin: Admin, labels: list[str] | None, parent: str | None, **plain
     return filters
 
 
-def print_jobs(found: list[JobInfo]) -> None:
+def print_jobs(admin: Admin, found: list[JobInfo]) -> None:
     """Print a table of jobs."""
     rows = [
         (
@@ -102,11 +104,19 @@ def print_jobs(found: list[JobInfo]) -> None:
             job.reason or (job.worker and f"on {job.worker}"),
             common.format_time(job.updated_at),
             job.position,
+            _blocking_call(admin, job),
             job.error,
         )
         for job in found
     ]
-    common.print_rows(rows, ("id", "handler", "status", "reason", "updated", "position", "error"))
+    common.print_rows(rows, ("id", "handler", "status", "reason", "updated", "position", "call", "error"))
+
+
+def _blocking_call(admin: Admin, job: JobInfo) -> str | None:
+    with contextlib.suppress(EffectPrunedError):
+        if job.key and (effect := admin.effect(job.key)):
+            return effect.call
+    return None
 
 
 def retry(
@@ -235,12 +245,12 @@ def _preview(admin: Admin, action: Literal["retry", "cancel"], filters: JobFilte
     return preview if position is None else replace(preview, position=min(position, preview.position))
 
 
-def _print_preview(preview: Preview, as_json: bool) -> None:
+def _print_preview(admin: Admin, preview: Preview, as_json: bool) -> None:
     if as_json:
         common.print_json(preview)
         return
     if preview.jobs:
-        print_jobs(preview.jobs)
+        print_jobs(admin, preview.jobs)
     if more := preview.count - len(preview.jobs):
         common.print_line(f"and {more:,} more")
     count = common.format_count(preview.count, "job")
@@ -260,7 +270,7 @@ def _apply(
     **options: Any,
 ) -> None:
     if dry_run:
-        _print_preview(preview, as_json)
+        _print_preview(admin, preview, as_json)
         return
     reason = actions.require_reason(reason)
     if preview.count:

@@ -5,27 +5,31 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator
-from typing import Annotated
+from functools import partial
+from typing import Annotated, Any
 
-import msgspec
 import typer
+from msgspec.structs import asdict
 
-from journal import EffectEvent, EffectPrunedError, LogEntry
+from journal import EffectPrunedError, LogEntry
+from journal._codec.text import format_call
 from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
+from journal.cli.effects import EffectName, effects_of_job, find_key
 from journal.cli.jobs import HandlerName, explain_expiry, print_jobs
 
 KeyArgument = Annotated[
     str,
     typer.Argument(
         metavar="KEY",
-        help="An ID or an effect key. Write a tuple as a JSON array: '[\"mail\",7]'.",
+        help="An ID, a call such as 'mail(invoice=7)', or an effect key. Write a tuple as a JSON array: '[\"mail\",7]'.",
         show_default=False,
     ),
 ]
 
-_DETAILS = ("key", "wait", "operation", "arguments", "proof", "value", "result", "reason", "error", "actor", "note")
-_EFFECT_DETAILS = ("attempt", "via", "reason", "error", "proof")
+_DETAILS = ("wait", "operation", "attempt", "via", "reason", "error", "proof", "value", "result", "actor", "note")
+_APP_WORDS = {"intent": "started", "released": "no result", "proof": "result", "proof-rejected": "result-rejected"}
+"""The history of an app's job or call does not use the terms of the event journal."""
 _HINTS = {
     "intent": "the effect may have happened; the next call with this key reconciles or retries it",
     "failed": "the next call with this key retries the effect",
@@ -34,15 +38,24 @@ _HINTS = {
 
 
 def show(
-    path: common.JournalPath, key: KeyArgument, handler: HandlerName = None, as_json: common.AsJson = False
+    path: common.JournalPath,
+    key: KeyArgument,
+    name: EffectName = None,
+    handler: HandlerName = None,
+    as_json: common.AsJson = False,
 ) -> None:
     """Show the history of a job, an operation or an effect, with its tracebacks.
 
-    Pass the ID of a job or of an operation (a stored event), or the key of an effect. If an ID is also an effect's key,
-    pass `--handler` to see the job. Exits with 1 if nothing has this key, or if its records were deleted to save space.
+    Pass the ID of a job or of an operation (a stored event), or the key of an effect. To see one effect of a job, add
+    `--name`. An uncertain effect can also be named by its call alone. If an ID is also an effect's key, pass `--handler`
+    to see the job. Exits with 1 if nothing has this key, or if its records were deleted to save space.
     """
     with common.open_journal(path) as j:
-        effect_key = common.parse_key(key)
+        admin, effect_key = Admin(j), common.parse_key(key)
+        if name is not None:
+            effect_key = find_key(admin, key, name, partial(effects_of_job, admin, key, handler))
+        elif key.endswith(")") and (named := [each for each in admin.attention(limit=None) if each.call == key]):
+            effect_key = find_key(admin, key, None, named.copy)
         try:
             record, events, missing = (
                 j.record(effect_key),
@@ -56,13 +69,12 @@ def show(
                 [],
                 f"{common.format_key(error.key)} was accepted, and its history has been pruned",
             )
-        admin = Admin(j)
         if isinstance(effect_key, str) and (handler or not events) and _show_id(admin, effect_key, handler, as_json):
             return
         detail = admin.effect(effect_key) if record else None
         tracebacks = admin.tracebacks(effect_key)
     names = ("op_id", "operation", "arguments", "worker")
-    context = {name: value for name in names if (value := getattr(detail, name, None))}
+    context = {field: value for field in names if (value := getattr(detail, field, None))}
     if as_json:
         common.print_json(
             {"record": record, "history": events, **context, **({"tracebacks": tracebacks} if tracebacks else {})}
@@ -70,9 +82,12 @@ def show(
     if not events:
         common.fail(missing, common.EXIT_FOUND)
     if not as_json:
-        _print_effect(events)
-        for name, value in context.items():
-            common.print_line(f"{name} {common.format_json(value)}")
+        title = detail.call if detail else common.format_key(effect_key)
+        common.print_line(f"{title}  ({events[0].guarantee.replace('_', ' ')})")
+        entries = [LogEntry(each.position, "effect", each.at, asdict(each) | {"key": None}) for each in events]
+        _print_timeline(entries, _APP_WORDS if detail and detail.name else {})
+        for field, value in context.items():
+            common.print_line(f"{field} {common.format_json(value)}")
         _print_tracebacks(tracebacks)
         if record is not None and record.phase in _HINTS and sys.stderr.isatty():
             command = shlex.join(
@@ -89,11 +104,11 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
         if as_json:
             common.print_json(detail)
         else:
-            print_jobs([detail.job])
+            print_jobs(admin, [detail.job])
             for line in _describe_job(detail):
                 common.print_line(line)
             print("\nIts content was erased.\n" if detail.is_erased else "")
-            _print_timeline(detail.timeline)
+            _print_timeline(detail.timeline, _APP_WORDS, detail.job.error)
             _print_tracebacks(detail.tracebacks)
     if jobs:
         return True
@@ -102,7 +117,7 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
         if as_json:
             common.print_json({"timeline": timeline})
         else:
-            _print_timeline(timeline)
+            _print_timeline(timeline, {})
     if expired := explain_expiry(admin, op_id, handler):
         common.fail(expired, common.EXIT_FOUND)
     return bool(timeline)
@@ -126,7 +141,8 @@ def _describe_job(detail: JobDetail) -> Iterator[str]:
         yield f"unread message: {name} {event_id or ''}".rstrip()
     for title, call in (("recorded call", detail.missing_call), ("new call", detail.new_call)):
         if call is not None:
-            yield f"{title}: {call.kind} {common.format_key(call.key)} {common.format_json(call.arguments)}".rstrip()
+            name = call.name if call.kind in ("effect", "step") else common.format_key(call.key)
+            yield f"{title}: {call.kind} {name} {common.format_json(call.arguments)}".rstrip()
 
 
 def _print_tracebacks(tracebacks: list[Traceback]) -> None:
@@ -138,19 +154,39 @@ def _print_tracebacks(tracebacks: list[Traceback]) -> None:
             common.print_line(f"  {line}")
 
 
-def _print_timeline(entries: list[LogEntry], names: tuple[str, ...] = _DETAILS) -> None:
-    rows = []
+def _name_calls(entries: list[LogEntry]) -> dict[Any, str]:
+    """Return the name of each call of an effect or step, by its key."""
+    names, arguments = {}, {}
+    for fields in (entry.fields for entry in entries):
+        if function := fields.get("effect") or fields.get("step"):
+            arguments[fields["key"]] = fields.get("arguments", arguments.get(fields["key"]))
+            names[fields["key"]] = format_call(function, arguments[fields["key"]])
+    return names
+
+
+def _print_timeline(entries: list[LogEntry], words: dict[str, str], shown_error: str | None = None) -> None:
+    """Print a line for each entry. Leave out an error that `shown_error` or an earlier line already starts with."""
+    rows, shown = [], [shown_error or ""]
+    names = _name_calls(entries)
+    described = {entry.fields.get("key") for entry in entries if entry.kind != "durability/call"} - {None}
     for entry in entries:
-        fields, kind = entry.fields, entry.kind.removeprefix("durability/")
-        event = f"job {fields['status']}" if "status" in fields else f"{kind} {fields.get('phase', '')}"
-        details = [f"{name} {common.format_json(fields[name])}" for name in names if fields.get(name) not in (None, "")]
+        fields, kind = dict(entry.fields), entry.kind.removeprefix("durability/")
+        key = fields.get("key")
+        if fields.get("is_due") or (kind == "call" and key in described and "outcome" not in fields):
+            continue  # It repeats another line.
+        if any(text.startswith(fields.get("error") or "") for text in shown):
+            fields["error"] = None
+        else:
+            shown.append(fields["error"])
+        details = [
+            f"{words.get(name, name)} {common.format_json(words.get(value, value) if name == 'reason' else value)}"
+            for name in _DETAILS
+            if (value := fields.get(name)) not in (None, "")
+        ]
+        if key:
+            details.insert(0, names.get(key) or f"key {common.format_json(key)}")
         details += [f"due {common.format_time(fields['due_at'])}"] if fields.get("due_at") else []
+        phase = fields.get("phase", "")
+        event = f"job {fields['status']}" if "status" in fields else f"{kind} {words.get(phase, phase)}"
         rows.append((entry.position, common.format_time(entry.at), event, "  ".join(details)))
     common.print_rows(rows)
-
-
-def _print_effect(events: list[EffectEvent]) -> None:
-    first = events[0]
-    common.print_line(f"{common.format_key(first.key)}  ({first.guarantee.replace('_', ' ')})")
-    entries = [LogEntry(event.position, "effect", event.at, msgspec.structs.asdict(event)) for event in events]
-    _print_timeline(entries, _EFFECT_DETAILS)

@@ -46,6 +46,18 @@ def ids(result: Result) -> list[str]:
     return [json.loads(line)["id"] for line in result.stdout.splitlines()]
 
 
+def test_calls_are_shown_and_found_by_function_and_arguments(collector: Collector, command: Command) -> None:
+    collector.park("in-1")
+    collector.park("lost", failure=TimeoutError)
+    (call,) = re.findall(r"^lost .* (charge\(.*\)) +TimeoutError", command("jobs").stdout, re.MULTILINE)
+
+    history = command("show in-1").stdout.partition("Traceback")[0]
+    assert history.count("ConnectionError") == 1
+    assert not re.search(r'"collect"|intent', history)
+    for target in (shlex.quote(call), "lost --name charge"):
+        assert command(f"show {target}").stdout.startswith(f"{call}  (at most once)")
+
+
 def test_outage_is_one_group_that_one_command_retries(collector: Collector, command: Command) -> None:
     collector.park("in-1", "in-2", "in-3")
     collector.park("lost", failure=TimeoutError)
@@ -177,7 +189,7 @@ def test_malformed_command_changes_nothing(
 
 def test_diverged_job_is_shown_and_accepted(collector: Collector, command: Command) -> None:
     collector.diverge("a")
-    assert re.search(r'recorded call: effect .*"charge".*\nnew call: effect .*"debit"', command("show a").stdout)
+    assert re.search(r"recorded call: effect charge .*\nnew call: effect debit ", command("show a").stdout)
     assert "diverged" in command("check service:app", 1).stdout
 
     command("retry a --accept-changes --reason intended")

@@ -23,6 +23,16 @@ PAGES_TO_RUN = [
 ]
 
 
+def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
+    guides = [
+        *ROOT.glob("docs/jobs/*.md"),
+        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents")),
+    ]
+    terms = re.compile(r"\bstalled|unresolved|unfinished|\bintents?\b|\bproof", re.IGNORECASE)
+
+    assert [(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8"))] == []
+
+
 def uses(page: pathlib.Path, text: str) -> bool:
     return any(text in block.text for block in read_blocks(page) if block.language in RUNNABLE)
 
