@@ -1,6 +1,5 @@
 """Check the examples, paths and commands in the documentation."""
 
-import itertools
 import os
 import pathlib
 import re
@@ -133,9 +132,10 @@ def commands() -> list[str]:
 def test_documented_command_and_options_exist(command: str) -> None:
     words = command.split(" #", maxsplit=1)[0].split()[1:]
     options = [word.split("=")[0] for word in words if word.startswith("-")]
-    subcommand = itertools.takewhile(str.isalpha, words[1:2])
+    names = [name.split() for name in cli.COMMANDS if words[: len(name.split())] == name.split()]
 
-    done = cli.run(words[0], *subcommand, "--help")
+    done = cli.run(*max(names, key=len, default=words[:1]), "--help")
 
     assert done.exit_code == 0, done.output
+    assert names or words == options
     assert [option for option in options if option not in done.stdout] == []
