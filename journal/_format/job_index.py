@@ -166,6 +166,14 @@ def parent_name(job: JobRecord) -> bytes:
     return job_name(split_job_key(job.parent)[0], job.parent_id)
 
 
+def reused_name(job: JobRecord, position: int) -> bytes | None:
+    """Return the `parent_name` that shows the operation at `position` to be from an earlier job with the ID of `job`.
+
+    Return `None` if the operation is not older than the job's tree, in which jobs that submit each other would never end.
+    """
+    return job_name(job.handler, job.op_id) if position < (job.root or job.operation) else None
+
+
 def callee_key(kind: str, encoded_key: bytes) -> bytes:
     """Return the part of a row key that identifies an effect, a step or another call."""
     return digest(kind.encode() + encoded_key)

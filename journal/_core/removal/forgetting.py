@@ -14,7 +14,7 @@ from journal._core.removal.deletion import Deletion, SplitError
 from journal._core.removal.expiry import Expiry, Scope
 from journal._core.removal.retention import BATCH_ROWS_MAX
 from journal._core.requests import Context, Read, Steps
-from journal._format.job_index import JOBS, job_name, parent_name
+from journal._format.job_index import JOBS, parent_name, reused_name
 from journal._format.records import CallRecord, JobRecord, TombstoneRecord
 from journal._store import Conflict, Decision, Reader, Row, Write
 
@@ -32,12 +32,13 @@ class Forgetting:
         self._new_scope = partial(Scope, ctx, handlers, callees, has_reducer)
 
     def forget_id(self, row: Row[Any], parent: JobRecord | None) -> Steps[bool]:
-        """Also forget a finished child early, if `parent` is a new job with the ID of the one that submitted it."""
-        operation, name = tombstones.operation_of(row), b""
-        # Within one tree, jobs that submit each other would never end.
-        if parent is not None and operation.position < (parent.root or parent.operation):
-            name = job_name(parent.handler, parent.op_id)
-        elif operation.record.at > self._ctx.now() - self._forget_after:
+        """Also forget a finished child early, if `parent` is a new job with the ID of the one that submitted it.
+
+        Raise `RuntimeError` if such a child has to stay, because its work would be skipped.
+        """
+        operation = tombstones.operation_of(row)
+        name = reused_name(parent, operation.position) if parent else None
+        if name is None and operation.record.at > self._ctx.now() - self._forget_after:
             return False
         return (yield from self._commit(partial(_plan_for_id, row, name)))
 
@@ -59,12 +60,11 @@ class Forgetting:
         return isinstance(result, Conflict) or bool(result.write.rewrites)
 
 
-def _plan_for_id(row: Row[Any], parent: bytes, scope: Scope, reader: Reader) -> Decision | Write | None:
-    now = scope.ctx.now()
+def _plan_for_id(row: Row[Any], parent: bytes | None, scope: Scope, reader: Reader) -> Decision | Write | None:
     if isinstance(row.record, TombstoneRecord):
         tombstone = tombstones.find(row)
-        if tombstone.finished_at <= scope.forget_cutoff or (parent and tombstone.parent == parent):
-            return tombstones.remove_key(row, now)
+        if tombstone.finished_at <= scope.forget_cutoff or tombstone.parent == parent:
+            return tombstones.remove_key(row, scope.ctx.now())
         return None
     jobs = list(store.checked(store.scan_all(reader, JOBS + store.pack_u64(row.position))))
     if not jobs:
@@ -72,11 +72,22 @@ def _plan_for_id(row: Row[Any], parent: bytes, scope: Scope, reader: Reader) -> 
         if current is None or current.position != row.position:
             raise SplitError
         return None
-    if parent and parent_name(jobs[0].record) == parent:
+    if parent_name(jobs[0].record) == parent:
         scope.cutoff, scope.reused = store.TIME_MAX, row.position  # It may have finished under a clock that was ahead.
+    decision = _plan_for_jobs(jobs, scope, reader)
+    if decision is None and scope.reused:
+        raise RuntimeError(
+            f"the ID {row.record.op_id!r} belongs to a child of an earlier job with this job's ID, which an unfinished "
+            "job, an unresolved effect or a reader of its stream still needs; retry the job after that has ended, or "
+            "give the child another ID"
+        )
+    return decision
+
+
+def _plan_for_jobs(jobs: list[Row[Any]], scope: Scope, reader: Reader) -> Decision | None:
     if not all(_has_expired(job, scope) for job in jobs):
         return None
-    deletion = Deletion(reader, now, is_smallest=True)
+    deletion = Deletion(reader, scope.ctx.now(), is_smallest=True)
     if remaining := [job for job in jobs if not job.record.is_expired]:
         Expiry(scope, deletion).expire_jobs(remaining)
     else:

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from journal import App, EffectConflictError, Retry
+from journal.admin import Admin
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY
+from tests.support.service import BY, status
 
 WEEK = 7 * DAY
 
@@ -370,3 +372,76 @@ def test_child_of_a_reused_id_runs_again_while_its_own_old_child_is_unfinished(a
     assert log == ["ann", "ann"]
     assert first.cancel(children=True)
     assert follow_up.job("ann").info().status == "cancelled"
+
+
+def declare_campaign(app: App, log: list[str]) -> tuple[Any, Any, Any]:
+    """Declare four generations of jobs. Retention can forget the second while the last is unfinished."""
+
+    @app.effect
+    def send(text: str) -> None:
+        log.append(text)
+
+    @app.handler
+    def follow_up(text: str) -> None:
+        send(text)
+        app.wait_for("reply")
+
+    @app.handler
+    def mail(text: str) -> None:
+        follow_up.submit(text, id="ann")
+
+    @app.handler
+    def remind(text: str) -> None:
+        mail.submit(text, id="ann")
+
+    @app.handler
+    def campaign(text: str) -> None:
+        remind.submit(text, id="ann")
+
+    return campaign, mail, follow_up
+
+
+@pytest.mark.parametrize("has_started,second", [(True, "hello"), (True, "hello again"), (False, "hello")])
+def test_reused_id_waits_for_its_unfinished_old_child_and_then_submits_a_new_one(
+    app: App, clock: ManualClock, has_started: bool, second: str
+) -> None:
+    log: list[str] = []
+    campaign, mail, follow_up = declare_campaign(app, log)
+    admin = Admin(app.journal)
+    if not has_started:
+        admin.pause("handler", "follow_up", **BY)
+    campaign.submit("hello", id="spring")
+    fast_forward(app, clock, until=2 * WEEK)
+    campaign.submit(second, id="autumn")
+    app.recover()
+    assert status(mail.job("ann")) == ("waiting", "job")
+
+    admin.resume("handler", "follow_up", **BY)
+    follow_up.job("ann").deliver("reply")
+    app.recover()
+    assert log == ["hello", second]
+
+
+def test_reused_id_is_parked_while_another_job_needs_its_finished_old_child(app: App, clock: ManualClock) -> None:
+    log: list[str] = []
+    campaign, mail, follow_up = declare_campaign(app, log)
+
+    @app.handler
+    def report(_: int) -> None:
+        follow_up.job("ann").result()
+        app.wait_for("approval")
+
+    campaign.submit("hello", id="spring")
+    app.recover()
+    reader = report.submit(0, id="1")
+    follow_up.job("ann").deliver("reply")
+    fast_forward(app, clock, until=2 * WEEK)
+    campaign.submit("hello", id="autumn")
+    app.recover()
+    assert "'ann' belongs to a child of an earlier job" in str(mail.job("ann").info().error)
+
+    reader.deliver("approval")
+    app.recover()
+    assert mail.job("ann").retry()
+    app.recover()
+    assert log == ["hello", "hello"]

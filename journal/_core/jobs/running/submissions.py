@@ -15,6 +15,7 @@ from journal._core import tombstones
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.jobs.model.states import combine
+from journal._core.jobs.model.topics import job_topic
 from journal._core.jobs.queue import intake
 from journal._core.jobs.running.branches import OpenCall, call_id
 from journal._core.jobs.running.cancellation import check_cancelled
@@ -28,7 +29,15 @@ from journal._core.log.streams import read_epoch
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import to_deadline
 from journal._format import job_index as keys
-from journal._format.records import CallRecord, LabelRecord, Labels, OperationRecord, OutboxRow, SubmissionRecord
+from journal._format.records import (
+    FINISHED,
+    CallRecord,
+    LabelRecord,
+    Labels,
+    OperationRecord,
+    OutboxRow,
+    SubmissionRecord,
+)
 from journal._store import Conflict, Decision, Reader, Receipt, Write
 
 Item = tuple[str, Any]
@@ -75,11 +84,23 @@ class Submitter(msgspec.Struct, frozen=True):
                 raise _retired(self.handler)
             if parent is not None:
                 parent.recorder.note_result(own, result)
+                if isinstance(result, Conflict) and self.ctx.forgetter:
+                    yield from self._wait_for_old_children(parent, operations)
             return result
 
         encoded = append.Encoded(drafts, commit, parent.job if parent else None)
         results = yield from append.append(self.ctx, self.hooks, self.handler.stream, encoded, "", None, self.schema)
         return {result.op_id: result.epoch for result in results}
+
+    def _wait_for_old_children(self, execution: Execution, operations: list[OperationRecord]) -> Steps[None]:
+        """Suspend a job with a reused ID until `forget_id` can free the IDs that the earlier job gave its children."""
+        names = [reading.JobName(self.handler.name, each.op_id, each.epoch, each.stream) for each in operations]
+        for row in filter(None, (yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1))):
+            child = row.record
+            if child.status not in FINISHED and keys.parent_name(child) == keys.reused_name(
+                execution.job, child.operation
+            ):
+                raise execution.wait("job", wait=f"{child.handler}/{child.op_id}", topics=(job_topic(child),))
 
     def _options(
         self, operations: list[OperationRecord], not_before: int, labels: dict[str, Labels], parent: Execution | None
