@@ -732,7 +732,7 @@ class WorkerRow(Stored, frozen=True):
     Attributes:
         opened_after: The last position of the log when the worker's process opened the app.
         declared: The app's effects, steps and used limits, as in `AppContext.declared`.
-        overdue: The `job_key` of each of its jobs that is past a `run_timeout`, or cancelled and still running.
+        overdue: The `job_key` of each of its jobs that is still in a call, but past a `run_timeout`, cancelled or paused.
         limits: The name, concurrency, rate and period of each of the app's limits.
         is_full: The value of `Store.is_full` in the worker's process.
         schedules: The name, `when` and time zone of each of the app's schedules.

@@ -276,7 +276,7 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
         handlers: The names of the handlers whose jobs it runs.
         jobs: The jobs that it is running, and that count against its `concurrency`.
         overdue: Its jobs that seem stuck: they are still in a call, although they were cancelled or the call's
-            `run_timeout` has passed.
+            `run_timeout` has passed, or the call is waiting for a paused effect inside it.
     """
 
     host: str
@@ -431,7 +431,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
         is_full: Whether a local journal's disk is full, or the last write of this process or of a worker was refused
             for lack of space. A worker cannot report that to a PostgreSQL server whose disk is full.
         overdue: The number of jobs that are still in a call, although they were cancelled or the call's `run_timeout`
-            has passed.
+            has passed, or the call is waiting for a paused effect inside it.
         duplicates: The number of effects that are known to have happened twice. `Admin.duplicates` lists them.
         oldest_call: The effect that has been running for the longest time, or `None`.
         handlers: The job counts of each handler.

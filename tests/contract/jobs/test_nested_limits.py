@@ -8,7 +8,7 @@ import pytest
 
 from journal import App, Retry, RetryAfter
 from tests.support.service import BY, COMPLETED, Site, status
-from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until
 
 
 @pytest.fixture
@@ -129,6 +129,58 @@ def test_pause_of_an_inner_effect_does_not_count_against_run_timeout(site: Site,
     site.admin.pause("effect", "mail", **BY)
     site.run()
     assert (status(job), site.done) == (COMPLETED, ["resume", "mail"])
+
+
+def declare_welcome(site: Site, kind: str) -> Any:
+    """Return a handler whose effect or step calls the effect `mail`, through another step."""
+    mail = site.effect("mail", once_per=lambda order: order)
+
+    @site.app.step(once_per=lambda user: user)
+    def notify(user: str) -> None:
+        mail(user)
+
+    def sign_up(user: str) -> None:
+        site.done.append(user)
+        notify(user)
+
+    outer = getattr(site.app, kind)(sign_up)
+    return site.app.handler(name="welcome")(lambda user: outer(user))
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_function_that_has_called_a_paused_effect_does_not_start(site: Site, kind: str) -> None:
+    welcome = declare_welcome(site, kind)
+    welcome.submit("ann", id="1")
+    site.run()
+    site.admin.pause("effect", "mail", **BY)
+    job = welcome.submit("bob", id="2")
+    with site.app.worker():
+        wait_until(lambda: status(job) == ("waiting", "paused") or "bob" in site.done)
+    assert site.done == ["ann", "mail"]
+
+    site.deploy()
+    welcome = declare_welcome(site, kind)
+    site.admin.resume("effect", "mail", **BY)
+    site.run()
+    assert (status(welcome.job("2")), site.done) == (COMPLETED, ["ann", "mail", "bob", "mail"])
+
+
+@pytest.mark.slow
+def test_first_caller_of_a_paused_effect_holds_up_no_other_job(site: Site) -> None:
+    welcome = declare_welcome(site, "effect")
+    unrelated = site.app.handler(name="unrelated")(lambda _: None)
+    site.admin.pause("effect", "mail", **BY)
+    first, second = welcome.submit_all([("1", "ann"), ("2", "bob")])
+    with site.app.worker():
+        try:
+            wait_until(lambda: status(second) == ("waiting", "paused"))
+            unrelated.submit(0, id="3").result(TIMEOUT_SECONDS)
+            assert site.done == ["ann"]
+        finally:
+            site.admin.resume("effect", "mail", **BY)
+        first.result(TIMEOUT_SECONDS)
+        second.result(TIMEOUT_SECONDS)
+    assert sorted(site.done) == ["ann", "bob", "mail", "mail"]
 
 
 def test_waiting_inner_effect_does_not_start_after_its_job_was_stopped(site: Site, app: App) -> None:

@@ -144,7 +144,7 @@ JOB_BUGS: Final = {
     "pause is ignored": Bug(
         Permit,
         "taker",
-        lambda real, permit, now, **_: real(permit, now, checks_pause=False),
+        lambda real, permit, now, _pauses: real(permit, now, {}),
         "paused",
         _FLOW | {"pauses": True, "call limits": True},
     ),

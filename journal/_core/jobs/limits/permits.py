@@ -1,12 +1,14 @@
 """Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned.
 
 A call inside an effect, step or lookup is *nested*. It cannot suspend its job, so it waits in place and ahead of the line.
-If one of its callers has a slot that it needs, it borrows that slot from the nearest one.
+If one of its callers has a slot that it needs, it borrows that slot from the nearest one. To keep such waits
+rare, a function counts as paused if this process has seen it call an effect that is paused.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -44,18 +46,20 @@ class Delayed(Suspended):
     """Raised instead of starting a call.
 
     Attributes:
-        count: The count that the call has to wait for, or `None` if it is paused.
+        count: The count that the call has to wait for, or `None`.
         retry_at: When the count may have room.
+        paused: The name of the paused effect that the call has to wait for, or an empty string.
     """
 
-    def __init__(self, count: bytes | None, retry_at: int | None = None) -> None:
+    def __init__(self, count: bytes | None = None, retry_at: int | None = None, *, paused: str = "") -> None:
         super().__init__()
         self.count = count
         self.retry_at = retry_at
+        self.paused = paused
 
-    def limit_name(self) -> str:
-        """Return the name of the limit, or an empty string if the call is paused, or is held without a limit."""
-        return keys.split_count_key(self.count)[0] if self.count else ""
+    def name(self) -> str:
+        """Return the name of the limit or of the paused effect, or an empty string for a hold without a limit."""
+        return keys.split_count_key(self.count)[0] if self.count else self.paused
 
 
 class Permit:
@@ -63,6 +67,7 @@ class Permit:
 
     Attributes:
         claim: The claim of the job, if its handler has made the call.
+        overdue_after: That job's `Execution.overdue_after`.
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
         waited_seconds: How long nested calls have waited in place.
@@ -77,9 +82,12 @@ class Permit:
         spec: CallSpec,
         key: bytes,
         arguments: Callable[[], Any],
+        *,
         claim: Row[JobRecord] | None = None,
         since: int = 0,
+        overdue_after: Callable[[float], AbstractContextManager[Any]] = nullcontext,
     ) -> None:
+        self.overdue_after = overdue_after
         self.since = since
         self.was_delayed = False
         self._app = app
@@ -124,16 +132,30 @@ class Permit:
             self._counts = (keys.call_count_key(self.spec.name, self._key),)
         return self._counts
 
+    def pauses(self) -> dict[bytes, str]:
+        """Return the effects whose pause keeps the function from starting, by `pause_key`."""
+        inner = self._app.inner_effects.get(self.spec.name, {})
+        if self.spec.kind == "step":
+            return inner
+        return {keys.pause_key("effect", self.spec.name): self.spec.name} | inner
+
+    def note_nesting(self) -> None:
+        """Make the pauses of this call apply to later calls of its callers' functions."""
+        known = self._app.inner_effects
+        for caller in self.callers():
+            known[caller.spec.name] = known.get(caller.spec.name, {}) | self.pauses()
+
     def guards(self) -> dict[bytes, int] | None:
         """Return the guards under which an effect may start without reading anything, if that is worth a try."""
         if self.spec.limits or self.was_delayed:
             return None
-        return {keys.pause_key("effect", self.spec.name): 0, LIMITS + self.counts()[0]: 0}
+        return dict.fromkeys([*self.pauses(), LIMITS + self.counts()[0]], 0)
 
-    def taker(self, now: int, *, checks_pause: bool) -> Decision:
+    def taker(self, now: int, pauses: Mapping[bytes, str]) -> Decision:
         """Return the decision that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
-        `now` is the call's place in line, unless it has one. Call `confirm` after the commit.
+        `now` is the call's place in line, unless it has one. `pauses` is empty for a lookup, and otherwise comes from
+        the method of that name. Call `confirm` after the commit.
         """
         app, wanted = self._app, self.counts()
         self.since = self.since or now
@@ -142,10 +164,10 @@ class Permit:
 
         def take(reader: Reader, cache: dict[Any, Any]) -> Write:
             self._check_claim(reader)
-            pause_key = keys.pause_key("effect", self.spec.name)
-            rows = get_all(reader, [pause_key, *(LIMITS + key for key in wanted)])
-            if rows.pop(pause_key) and checks_pause:
-                raise Delayed(None)
+            rows = get_all(reader, [*pauses, *(LIMITS + key for key in wanted)])
+            for key, effect in pauses.items():
+                if rows.pop(key):
+                    raise Delayed(paused=effect)
             counts = LimitStates.of(app, reader, cache)
             self._counted_at = counts.now
             counts.add(rows)
@@ -181,12 +203,14 @@ class Permit:
                 return True
         return count.free_slots() > 0
 
-    def wait_in_place(self, awaited: bytes | None, retry_at: int | None, pause: Pause, started: float) -> Steps[None]:
+    def wait_in_place(self, delayed: Delayed, pause: Pause, started: float) -> Steps[None]:
         """Pause a nested call that was refused at the monotonic time `started`, until another try is worth a commit."""
-        app = self._app
+        app, awaited, retry_at = self._app, delayed.count, delayed.retry_at
 
         def is_unchanged(reader: Reader) -> bool:
             self._check_claim(reader)
+            if delayed.paused:
+                return any(reader.get([keys.pause_key("effect", delayed.paused)]))
             if not (awaited and retry_at):
                 return False
             (count,) = LimitStates(reader, app.ctx.now(), app).load([awaited])
@@ -236,11 +260,11 @@ class Permit:
         if held:
             yield changing_counts(app, note)
 
-    def take(self) -> Steps[None]:
-        """Take the counts for a step or a lookup, in a commit of their own. Raise `Delayed` if one is full or held."""
-        read_hold = Read(lambda reader: reader.get([LIMITS + self.counts()[0]])[0], basis=set())
-        if self.spec.limits or (yield read_hold):
-            yield self.taker(self._app.ctx.now(), checks_pause=False)
+    def take(self, pauses: Mapping[bytes, str]) -> Steps[None]:
+        """Apply `taker` to a step or a lookup, in a commit of its own, unless that would do nothing."""
+        is_held = Read(lambda reader: any(reader.get([*pauses, LIMITS + self.counts()[0]])), basis=set())
+        if self.spec.limits or (yield is_held):
+            yield self.taker(self._app.ctx.now(), pauses)
             yield from self.confirm()
 
     def confirm(self) -> Steps[None]:

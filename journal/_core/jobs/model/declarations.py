@@ -111,6 +111,7 @@ class AppContext(msgspec.Struct, kw_only=True):
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         running_workers: The names of the handlers of each worker or `recover` call in this process, by its ID.
         dead_workers: The IDs of the listed workers that were dead or silent when the limits were last reviewed.
+        inner_effects: By function, the effects that this process has seen it call at any depth, as in `Permit.pauses`.
         permits: Numbers for the slots that this handle takes in limits.
         held_permits: Those of them that calls are holding, or are about to take.
     """
@@ -130,6 +131,7 @@ class AppContext(msgspec.Struct, kw_only=True):
     declared: frozenset[str] = frozenset()
     running_workers: dict[int, Collection[str]] = {}
     dead_workers: frozenset[int] = frozenset()
+    inner_effects: dict[str, dict[bytes, str]] = {}
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
     held_permits: set[int] = set()
 

@@ -50,11 +50,11 @@ def block_delayed(
 ) -> Steps[None]:
     """Act like `block` for a call that a limit or a pause has delayed."""
     permit.was_delayed = True
+    name = delayed.name() or spec.name
     if delayed.count is None:
-        wait = Wait(reason="paused", name=spec.name, topics=(Topic.RESUMPTION + spec.name.encode(),))
+        wait = Wait(reason="paused", name=name, topics=(Topic.RESUMPTION + name.encode(),))
     else:
         topic = Topic.LIMIT + delayed.count
-        name = delayed.limit_name() or spec.name
         wait = Wait(
             reason="limit", name=name, topics=(topic,), awaited_limits=permit.counts(), limited_since=permit.since
         )

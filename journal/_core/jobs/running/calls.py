@@ -47,7 +47,15 @@ class EffectInJob(AppCall):
         *,
         identity: Identity | None,
     ) -> None:
-        permit = Permit(execution.app, spec, call.encoded_key, lambda: values, execution.claim, execution.limited_since)
+        permit = Permit(
+            execution.app,
+            spec,
+            call.encoded_key,
+            lambda: values,
+            claim=execution.claim,
+            since=execution.limited_since,
+            overdue_after=execution.overdue_after,
+        )
         super().__init__(execution.app, call, spec, permit)
         self._execution = execution
         self._open_call = open_call

@@ -46,7 +46,7 @@ def link_nested(ctx: Context, spec: CallSpec, encoded_key: bytes, outer: tuple[s
         yield supersede(Row(b"", 0, link), ctx.now())  # This conflicts if the link exists.
 
 
-def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
     """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`, unless it is nested.
 
     Inside an effect, a call also waits after its own `RetryAfter`, which would leave that effect's outcome unknown.
@@ -55,6 +55,7 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
     throttled_for = 0
     while True:
         started = app.ctx.monotonic()
+        permit.note_nesting()
         try:
             return (yield from permit.releasing(attempt()))
         except CallbackError as wrapper:
@@ -65,11 +66,11 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
                 raise
             throttled_for += nanoseconds(error.delay)
             yield from permit.hold(error)
-            name, retry_at, count = spec.name, None, None
-        except Delayed as delayed:
+            delayed = Delayed()
+        except Delayed as refusal:
             permit.was_delayed = True
-            name, retry_at, count = delayed.limit_name() or spec.name, delayed.retry_at, delayed.count
-        callers = permit.callers()
+            delayed = refusal
+        callers, count = permit.callers(), delayed.count
         if count and not callers:
             yield from permit.keep_place(count)
         if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
@@ -79,13 +80,15 @@ def _when_permitted(app: AppContext, spec: CallSpec, permit: Permit, attempt: Ca
                 app.on_change()
                 continue
         if callers:
-            yield from permit.wait_in_place(count, retry_at, endless_pause, started)
+            # A pause may last for days, so the job stops counting against its worker's `concurrency`.
+            with callers[-1].overdue_after(0 if delayed.paused else math.inf):
+                yield from permit.wait_in_place(delayed, endless_pause, started)
             continue
         try:
             yield pause
         except DeadlineError:
             yield from permit.give_up_place()
-            raise errors.LimitExceededError(name, retry_at) from None
+            raise errors.LimitExceededError(delayed.name() or permit.spec.name, delayed.retry_at) from None
 
 
 def _store_failure(recorder: Recorder, call: CallRecord, permit: Permit, failure: Failure) -> Steps[None]:
@@ -122,7 +125,7 @@ class DirectCall(AppCall):
         if root:
             self._restore = yield from self.find_restore(root)
         try:
-            attempt = partial(_when_permitted, self._recorder.app, self.spec, self.permit, self._attempt)
+            attempt = partial(_when_permitted, self._recorder.app, self.permit, self._attempt)
             state = yield from despite_retention(self.call.ctx, self._record, attempt)
         except Exception:
             if self.failure is not None:
@@ -191,7 +194,7 @@ class DirectStep:
             self._permit.counts()
             attempt = partial(self._call.settle, self)
             try:
-                result = yield from _when_permitted(self._recorder.app, self._spec, self._permit, attempt)
+                result = yield from _when_permitted(self._recorder.app, self._permit, attempt)
             except CallbackError as wrapper:
                 error: Any = wrapper.error
                 yield from _store_failure(self._recorder, self._record, self._permit, Failure(error))
@@ -204,7 +207,7 @@ class DirectStep:
 
     def before_run(self) -> Steps[None]:
         """Take the step's limits."""
-        return self._permit.take()
+        return self._permit.take(self._permit.pauses())
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""
@@ -230,7 +233,9 @@ class BackgroundLookup(AppCall):
             raise AttemptRefused
         yield from self.permit.release()
         return (
-            yield from self._recorder.record_all([], write, self.permit.taker(write.records[-1].at, checks_pause=True))
+            yield from self._recorder.record_all(
+                [], write, self.permit.taker(write.records[-1].at, self.permit.pauses())
+            )
         )
 
     def confirm_start(self) -> Steps[None]:

@@ -139,7 +139,7 @@ class AppCall(ABC):
     def take_permit(self) -> Steps[None]:
         """Take the effect's limits for a lookup. Raise `Delayed` if that is not possible now."""
         yield from self.permit.release()
-        yield from self.permit.take()
+        yield from self.permit.take(pauses={})
 
     def ask(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup, and keep its exception unless that is its answer."""

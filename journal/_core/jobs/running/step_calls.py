@@ -52,7 +52,13 @@ class StepInJob:
         )
         self._budget = Budget(execution, self._record, spec.retry)
         self._permit = Permit(
-            execution.app, spec, call.encoded_key, lambda: values, execution.claim, execution.limited_since
+            execution.app,
+            spec,
+            call.encoded_key,
+            lambda: values,
+            claim=execution.claim,
+            since=execution.limited_since,
+            overdue_after=execution.overdue_after,
         )
 
     def run(self) -> Steps[Any]:
@@ -144,8 +150,8 @@ class StepInJob:
         execution = self._execution
         execution.check()
         yield from execution.confirm_claim()
-        if self._spec.limits or self._budget.current().throttled_for:
-            yield from self._permit.take()
+        if self._spec.limits or self._budget.current().throttled_for or self._permit.pauses():
+            yield from self._permit.take(self._permit.pauses())
         execution.note_started(self._open_call, self._spec, self._permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
