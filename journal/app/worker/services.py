@@ -318,7 +318,6 @@ class Services:
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
             self._may_have_stranded |= bool(self._live - live.keys())
             self._live = set(live)
-            self._session.app.dead_workers = frozenset(listed.keys() - live.keys())
             self._queue.share_with({**live, self._queue.worker: own})
             rows += [
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status
