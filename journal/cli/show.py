@@ -156,7 +156,8 @@ def _print_tracebacks(tracebacks: list[Traceback]) -> None:
 
 def _name_calls(entries: list[LogEntry]) -> dict[Any, str]:
     """Return the name of each call of an effect or step, by its key."""
-    names, arguments = {}, {}
+    names = {}
+    arguments: dict[Any, Any] = {}
     for fields in (entry.fields for entry in entries):
         if function := fields.get("effect") or fields.get("step"):
             arguments[fields["key"]] = fields.get("arguments", arguments.get(fields["key"]))

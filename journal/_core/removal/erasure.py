@@ -55,7 +55,7 @@ from journal._store import (
     pack_u64,
     scan_all,
 )
-from journal.errors import EffectConflictError, InvalidCompactionError, JobConflictError
+from journal.errors import EffectConflictError, InvalidCompactionError, JobConflictError, describe_key
 
 _BATCH_OPERATIONS: Final = 32
 """Operations per write. This bounds how long other writers wait."""
@@ -221,7 +221,7 @@ class _Plan:
         if outcomes and kind == "effect":
             _check_effect(outcomes[0], [call.record for call in calls])
         for job in needed.calling_jobs(self.reader, callee_key(kind, key), self._checked_callees):
-            self._check_job(job, f"{kind} {decode_key(key)!r}")
+            self._check_job(job, f"{kind} {describe_key(decode_key(key))}")
         for call in calls:
             self._add(call)
         self.rows |= {row.position: row for row in outcomes}
