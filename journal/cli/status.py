@@ -26,11 +26,11 @@ def status(
     path: common.JournalPath,
     *,
     full: Annotated[
-        bool, typer.Option("--full", help="Do not shorten lists. Add all limits and schedules, and each worker's jobs.")
+        bool, typer.Option("--full", help="Do not shorten lists. Add all limits, and each worker's jobs.")
     ] = False,
     as_json: common.AsJson = False,
 ) -> None:
-    """Show what is wrong, the backlog and the workers.
+    """Show what is wrong, the backlog, the schedules and the workers.
 
     "Fix and retry" groups the parked jobs by their error. "Check the provider" groups the uncertain effects by their
     function. Each group ends with the command to run.
