@@ -320,7 +320,7 @@ def test_status_names_the_worker_of_a_running_call(postgres_url: str) -> None:
         finally:
             release.set()
 
-    assert re.search(rf'oldest running call is \["work",1,"a","charge",\S+\], for .* on {job["worker"]}', output)
+    assert re.search(rf"oldest running call is charge, for .* on {job['worker']}", output)
     assert re.search(rf"{job['worker']} .* 1 of 8 +0 +work/a", output)
     assert re.search(r"bank +1 at once +1 +0 +saturated", output)
 
