@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 from starlette.exceptions import HTTPException
 
 import journal
-from journal.admin import Admin, Preview
+from journal.admin import Admin, Applied, Preview
 from journal.ui import fields
 from journal.ui.fields import Fields
 from journal.ui.rendering import build_url
@@ -39,6 +41,15 @@ class Submitted(msgspec.Struct, frozen=True):
             raise ValueError(f"action must be one of {', '.join(allowed)}, not {action!r}")
         return action
 
+    def selection(self, annotation: Any) -> list[Any]:
+        """Return the values of the checked rows. The checkbox `all` has them all, so that it works without a script."""
+        if "all" in self.form:
+            return list(fields.decode(self.form, "all", list[annotation]))
+        rows = [fields.decode(self.form, name, annotation) for name in self.form if name.startswith("row-")]
+        if not rows:
+            raise ValueError("nothing is selected; check at least one row")
+        return rows
+
 
 def change_job(sent: Submitted) -> str:
     """Retry or cancel a job. Like each action, return the path and the query of the next page."""
@@ -57,9 +68,30 @@ def change_jobs(sent: Submitted) -> str:
     action: Any = sent.choice(fields.required(sent.query, "action"))
     count = fields.decode(sent.form, "count", int)
     preview = Preview(action, fields.job_filter(sent.query, "action"), count, sent.position)
-    applied = sent.admin.apply(preview, **sent.by)
-    _require(applied.changed)
-    return build_url("/", {"done": f"bulk-{action}", **vars(applied)})
+    applied = sent.admin.apply(preview, accept_changes="accept-changes" in sent.form, **sent.by)
+    return _report(applied, "/", {"done": f"bulk-{action}"})
+
+
+def change_selected_jobs(sent: Submitted) -> str:
+    """Retry or cancel the checked jobs of a list. The query has the list's filters."""
+    action = sent.choice("retry", "cancel")
+    jobs = sent.selection(tuple[str, str, int])
+    change = sent.admin.cancel
+    if action == "retry":
+        change = partial(sent.admin.retry, accept_changes="accept-changes" in sent.form)
+    changed = 0
+    for handler, job_id, position in jobs:
+        with contextlib.suppress(journal.errors.JobConflictError, journal.errors.JobNotFoundError):
+            changed += change(handler, job_id, **sent.by, expected_position=position)
+    return _report(Applied(changed, len(jobs) - changed), "/jobs", {**sent.query, "done": f"bulk-{action}"})
+
+
+def _report(applied: Applied, path: str, query: Fields) -> str:
+    if not applied.changed:
+        raise HTTPException(
+            409, "Nothing was changed: this page is out of date, or the action does not apply. Reload it."
+        )
+    return build_url(path, {**query, **vars(applied)})
 
 
 def outcome_of(action: str, why: str = "", result: Any = None) -> dict[str, Any]:
@@ -71,14 +103,25 @@ def outcome_of(action: str, why: str = "", result: Any = None) -> dict[str, Any]
 def resolve(sent: Submitted) -> str:
     """Record the outcome of an effect."""
     action = sent.choice("accepted", "resend", "not-performed", "uncertain")
-    result = fields.decode(sent.form, "result", Any) if action == "accepted" else None
-    outcome = outcome_of(action, sent.by["reason"], result)
+    outcome = _chosen_outcome(sent, action)
     try:
         sent.admin.resolve(fields.key(sent.query), **outcome, **sent.by, expected_position=sent.position)
     except journal.EffectConflictError as error:
         _require(not error.record or error.record.position == sent.position)
         raise
     return build_url("/effect", {"key": sent.query["key"], "done": action})
+
+
+def resolve_selected(sent: Submitted) -> str:
+    """Record one outcome for the checked effects of one function."""
+    outcome = _chosen_outcome(sent, sent.choice("accepted", "resend", "not-performed"))
+    applied = sent.admin.resolve_all(fields.required(sent.query, "name"), sent.selection(int), **outcome, **sent.by)
+    return _report(applied, "/effects", {"done": "bulk-resolve"})
+
+
+def _chosen_outcome(sent: Submitted, action: str) -> dict[str, Any]:
+    result = fields.decode(sent.form, "result", Any) if action == "accepted" else None
+    return outcome_of(action, sent.by["reason"], result)
 
 
 def acknowledge(sent: Submitted) -> str:

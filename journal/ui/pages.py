@@ -20,6 +20,8 @@ Values = dict[str, Any]
 
 _PAGE_ROWS: Final = 50
 _OVERVIEW_ROWS: Final = 5
+_OVERVIEW_EFFECTS_MAX: Final = 100
+"""The most uncertain effects that the overview reads to group them. It is refreshed every few seconds."""
 _SEARCH_ROWS: Final = 10
 """The jobs shown for each way in which a search can match. A link leads to the others."""
 _SEARCHED_EFFECTS_MAX: Final = 500
@@ -35,10 +37,9 @@ def overview(admin: Admin, query: Fields, status: Status) -> Values:
     period = query.get("period", "1h")
     if period not in _PERIODS:
         raise ValueError(f"period must be one of {', '.join(_PERIODS)}, not {period!r}")
-    attention = admin.attention(limit=_OVERVIEW_ROWS) if status.uncertain else []
     return {
         "groups": admin.failures(),
-        "effects": attention,
+        "effects": admin.attention(limit=_OVERVIEW_EFFECTS_MAX) if status.uncertain else [],
         "duplicates": admin.duplicates()[:_OVERVIEW_ROWS] if status.duplicates else [],
         "activity": admin.activity(_PERIODS[period], points=30),
         "periods": _PERIODS,
@@ -53,7 +54,8 @@ def from_status(_admin: Admin, _query: Fields, _status: Status) -> Values:
 
 def jobs(admin: Admin, query: Fields, _status: Status) -> Values:
     """List the jobs that match the filters."""
-    page = admin.jobs(**fields.job_filter(query, "after"), after=query.get("after"), limit=_PAGE_ROWS)
+    filters = fields.job_filter(query, "after", "done", "changed", "skipped")
+    page = admin.jobs(**filters, after=query.get("after"), limit=_PAGE_ROWS)
     return {"page": page, "filters": _filters(query)}
 
 

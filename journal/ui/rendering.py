@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from http import HTTPStatus
 from importlib.resources import files
-from itertools import islice
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -20,15 +19,13 @@ import msgspec
 
 from journal._codec.text import format_bounds, format_count, format_duration, format_key, format_schedule, format_time
 from journal._support.redaction import escape
-from journal.ui.timeline import events
+from journal.ui.timeline import calls, events
 
 STYLE: Final = (files("journal.ui") / "static" / "style.css").read_text(encoding="utf-8")
 SCRIPT: Final = (files("journal.ui") / "static" / "script.js").read_text(encoding="utf-8")
 
 _JSON_CHARS_MAX: Final = 10_000
 """The most characters of a value to display. A stored value can be as large as 16 MiB."""
-_PREVIEW_FIELDS_MAX: Final = 6
-"""The most fields to show in a preview: about one line on a desktop screen."""
 
 
 def source_hash(text: str) -> str:
@@ -60,15 +57,6 @@ def _lines(text: str) -> str:
     return "\n".join(map(escape, text.split("\n")))
 
 
-def _leaves(value: Any, name: str = "") -> Iterator[tuple[str, str]]:
-    """Yield the innermost names and values of nested objects."""
-    if isinstance(value, dict):
-        for field, item in value.items():
-            yield from _leaves(item, field)
-    elif value is not None:
-        yield name, value if isinstance(value, str) else to_json(value)
-
-
 def _relative(at: int, now: int) -> str:
     seconds = abs(now - at) / 1e9
     for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")):
@@ -93,6 +81,7 @@ TEMPLATES.globals.update(
 )
 TEMPLATES.filters.update(
     bounds=lambda limit: format_bounds(limit.concurrency, limit.rate),
+    calls=calls,
     clip=lambda text, chars_max=500: escape(_truncate(str(text), chars_max)),
     duration=format_duration,
     events=events,
@@ -103,7 +92,6 @@ TEMPLATES.filters.update(
     phrase=lambda code: HTTPStatus(code).phrase.capitalize(),
     plural=format_count,
     pretty=_pretty,
-    preview=lambda value: list(islice(_leaves(value), _PREVIEW_FIELDS_MAX)),
     relative=_relative,
     second=lambda at: format_time(at).partition(".")[0],
     time=format_time,

@@ -43,6 +43,8 @@ class Site:
             self._page("/restore", "restore", pages.from_status),
             self._page("/search", "search", pages.search),
             self._action("/job", actions.change_job),
+            self._action("/jobs", actions.change_selected_jobs),
+            self._action("/effects", actions.resolve_selected),
             self._action("/bulk", actions.change_jobs),
             self._action("/effect", actions.resolve),
             self._action("/duplicate", actions.acknowledge),

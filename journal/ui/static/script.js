@@ -1,4 +1,4 @@
-// Live updates, inline form errors and the login. Everything else works without this script.
+// Live updates, inline form errors, the count of selected rows and the login. Everything else works without this script.
 const REFRESH_MS = 3000;
 const TIMEOUT_MS = 30000;
 const byId = (id) => document.getElementById(id);
@@ -9,7 +9,9 @@ function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
   // Keep the tracebacks that the operator has opened or closed.
   for (const details of fresh.querySelectorAll("details")) details.open = byId(details.id)?.open ?? details.open;
-  if (region.querySelector(fresh.hidden ? "form[data-edited]" : "form")) {
+  // A form with data-renew is replaced until the operator uses it.
+  const kept = fresh.hidden ? "form[data-edited]" : "form:is(:not([data-renew]), [data-edited], :has(input:focus, button:focus))";
+  if (region.querySelector(kept)) {
     // Even an empty form keeps its position: the operator may have checked with the provider before a new attempt.
     region.querySelector(".stale").hidden = region.dataset.position === fresh.dataset.position;
     return;
@@ -17,7 +19,9 @@ function update(region, fresh) {
   const selection = getSelection();
   if (region.isEqualNode(fresh) || (!selection.isCollapsed && selection.containsNode(region, true))) return;
   region.replaceWith(fresh);
-  if (focused) [...fresh.querySelectorAll("a")].find((link) => link.href === focused.href)?.focus({ preventScroll: true });
+  if (!focused) return;
+  const again = byId(focused.id) ?? [...fresh.querySelectorAll("a")].find((link) => link.href === focused.href);
+  again?.focus({ preventScroll: true });
 }
 
 async function refresh() {
@@ -39,11 +43,11 @@ async function submit(event) {
   const form = event.target;
   if (form.method !== "post") return;
   event.preventDefault();
-  const button = form.querySelector("button");
+  const button = event.submitter ?? form.querySelector("button");
+  const body = new URLSearchParams(new FormData(form, event.submitter));
   let message = "The server did not confirm the request. Reload the page to see the current state.";
   button.disabled = true;
   try {
-    const body = new URLSearchParams(new FormData(form));
     const response = await fetch(form.getAttribute("action"), { method: "POST", body });
     if (response.ok) return form.id === "login" ? location.reload() : location.replace(response.url);
     message = (await parse(response)).getElementById("message")?.textContent ?? message;
@@ -52,6 +56,17 @@ async function submit(event) {
   }
   form.querySelector(".form-error").textContent = message;
   button.disabled = false;
+}
+
+function select({ target }) {
+  if (!target.closest(".pick")) return;
+  const all = target.form.elements.all;
+  const rows = [...target.form.querySelectorAll("td.pick input")];
+  if (target === all) for (const row of rows) row.checked = all.checked;
+  const count = rows.filter((row) => row.checked).length;
+  all.checked = count === rows.length;
+  all.indeterminate = count > 0 && !all.checked;
+  target.form.querySelector(".selected").textContent = count ? `${count} selected` : "";
 }
 
 function logIn() {
@@ -65,6 +80,7 @@ function logIn() {
 
 addEventListener("submit", submit);
 addEventListener("input", (event) => event.target.form?.setAttribute("data-edited", ""));
+addEventListener("change", select);
 addEventListener("hashchange", logIn);
 logIn();
 
