@@ -19,9 +19,10 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def page(browser: Browser) -> Iterator[Page]:
+def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
+    """Open a page. An indirect parameter has the options of `Browser.new_page`."""
     errors = []
-    with browser.new_page() as opened:
+    with browser.new_page(**getattr(request, "param", {})) as opened:
         opened.on("pageerror", lambda error: errors.append(error.message))
         yield opened
     assert errors == []

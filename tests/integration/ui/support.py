@@ -12,7 +12,7 @@ from tests.support.browser import serve
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "job?handler=fulfil&id=poison"
-ACTION_PATHS = ("job", "bulk", "effect", "duplicate", "pause", "schedule", "restore")
+ACTION_PATHS = ("job", "jobs", "bulk", "effect", "effects", "duplicate", "pause", "schedule", "restore")
 PAGES = {
     "": "lost@example.org",
     "jobs?status=parked&handler=fulfil&id=": "poison",

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -9,6 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import httpx
 import pytest
@@ -18,12 +20,15 @@ from starlette.routing import Route, Router
 
 from journal import App, Retry, Uncertain
 from journal.admin import Admin
+from journal.testing import ManualClock
 from tests.integration.ui.support import ACTION_PATHS, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
+from tests.support.incident import Outage
 from tests.support.shop import Shop
 
 pytestmark = pytest.mark.needs("chromium")
 
+DESKTOP: dict[str, Any] = {"viewport": {"width": 1440, "height": 900}}
 HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=alert(1)>{{7*7}}/../?&#%\u202e" + "W" * 60
 
 
@@ -59,9 +64,8 @@ def test_mail_lost_in_a_crash_is_resent_and_arrives_once(page: Page, shop: Shop,
         assert shop.providers.mails == [("order-7", "reminder")]
 
         page.goto(link)
-        row = page.locator(".row", has_text="mail for order-7")
-        expect(row).to_contain_text("ann@example.org")
-        row.get_by_role("link", name="mail").click()
+        page.locator(".row").get_by_role("link", name="mail(").click()
+        expect(page.locator("#records")).to_contain_text("ann@example.org")
         page.get_by_label("It did not happen: resend").check()
         page.get_by_label("Reason").fill("not in the mail log")
         page.get_by_role("button", name="Record outcome").dblclick()
@@ -186,7 +190,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             codes |= {f"{path}?{httpx.QueryParams({name: HOSTILE})}": 400 for path, name in rejected}
             codes[f"schedule?{httpx.QueryParams(name=HOSTILE)}"] = 404
             codes[f"bulk?{httpx.QueryParams(action='cancel', error=HOSTILE)}"] = 200
-            urls = [*codes, "jobs", "effects?all=1", "handlers", "limits", "schedules", "workers"]
+            urls = [*codes, "jobs", "effects", "effects?all=1", "handlers", "limits", "schedules", "workers"]
             seen = ""
             for url in urls:
                 response = page.goto(f"{client.base_url}{url}")
@@ -195,7 +199,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 assert page.locator("[data-evil]").count() == 0, url
                 text, width, links = page.evaluate(
                     "[document.body.innerText, document.documentElement.scrollWidth,"
-                    " [...document.querySelectorAll('.row a')].map(link => link.href)]"
+                    " [...document.querySelectorAll('.row a, td a')].map(link => link.href)]"
                 )
                 assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
                 seen += text
@@ -203,8 +207,21 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 urls.extend(links - set(urls))
             visited = Counter(url.partition("?")[0] for url in urls)
             assert (visited["job"], visited["effect"], visited["pause"], visited["schedule"]) == (7, 4, 4, 2)
-            for title in ("Tracebacks", "Where the replay diverged", "Children", "Waits for", "Retry 1 job"):
+            for title in (
+                "Resolve selected",
+                "Retry selected",
+                "Where the replay diverged",
+                "Children",
+                "Waits for",
+                "Retry 1 job",
+            ):
                 assert title in seen
+            page.goto(f"{client.base_url}effects")
+            submit_selection(page, "Resolve selected", choice="They did not happen: resend")
+            expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+            page.goto(f"{client.base_url}jobs?{httpx.QueryParams(handler=HOSTILE, id=f'parked{HOSTILE}')}")
+            submit_selection(page, "Cancel selected")
+            expect(page.get_by_role("status")).to_contain_text("Cancelled 1 job.")
             with pytest.raises(Error, match="Content Security Policy"):
                 page.add_script_tag(content="alert(1)")
 
@@ -213,9 +230,117 @@ def test_live_update_keeps_a_traceback_open_or_closed(page: Page, app: App) -> N
     page.clock.install()
     with mounted(app) as client:
         page.goto(f"{client.base_url}{POISON}")
-        page.locator("summary").click()
+        page.locator(".call-row > summary").click()
+        expect(page.locator(".traceback pre")).to_be_hidden()
         Admin(app.journal).cancel("fulfil", "poison", actor="ben", reason="gave up")
         page.clock.run_for(3_000)
 
         expect(page.locator(".timeline")).to_contain_text("gave up")
-        expect(page.locator("details pre")).to_be_hidden()
+        expect(page.locator(".timeline")).to_be_visible()
+        expect(page.locator(".traceback pre")).to_be_hidden()
+
+
+def test_job_list_is_updated_until_a_row_is_checked(page: Page, app: App) -> None:
+    page.clock.install()
+    admin = Admin(app.journal)
+    with mounted(app, allow_writes=True) as client:
+        page.goto(f"{client.base_url}jobs")
+        admin.retry("fulfil", "poison", actor="ben", reason="fixed")
+        page.clock.run_for(3_000)
+        expect(page.locator("tr", has_text="poison")).to_contain_text("pending")
+
+        page.get_by_label("Select all").check()
+        page.get_by_label("Reason").fill("obsolete")
+        page.get_by_label("Reason").press("Enter")  # This must not choose the first button, which retries.
+        app.recover()
+        page.clock.run_for(3_000)
+        expect(page.locator(".stale")).to_be_visible()
+        page.get_by_role("button", name="Cancel selected").click()
+
+        expect(page.get_by_role("status")).to_contain_text("Cancelled 1 job. Skipped 1 job")
+    assert {job.id: job.status for job in app.jobs()} == {"sent": "completed", "lost": "cancelled", "poison": "parked"}
+
+
+def submit_selection(page: Page, button: str, choice: str | None = None) -> None:
+    page.get_by_label("Select all").check()
+    if choice:
+        page.get_by_label(choice).check()
+    page.get_by_label("Reason").fill("ticket 12")
+    page.get_by_role("button", name=button).click()
+
+
+@pytest.mark.parametrize(
+    "page", [DESKTOP, DESKTOP | {"java_script_enabled": False}], indirect=True, ids=["js", "no-js"]
+)
+def test_outage_is_cleared_with_two_forms(page: Page, tmp_path: Path) -> None:
+    posts = []
+    page.on("request", lambda request: posts.append(request.url) if request.method == "POST" else None)
+    with Outage(tmp_path, lost=range(24)) as outage, mounted(outage.app, allow_writes=True) as client:
+        page.goto(f"{client.base_url}jobs")
+        expect(page.locator("tbody tr").nth(14)).to_be_in_viewport(ratio=1)
+
+        page.goto(str(client.base_url))
+        expect(page.locator("#navigation .count")).to_have_text(["100 to review", "24 to review"])
+        expect(page.locator("#attention .row")).to_contain_text([re.compile("(?s)100 jobs.*503"), "24 calls"])
+        page.get_by_role("link", name="Retry", exact=True).click()
+        page.get_by_label("Reason").fill("the bank is back")
+        page.get_by_role("button", name="Retry 100 jobs").click()
+        page.get_by_role("link", name="Resolve").click()
+        expect(page.locator("tr", has_text="mail(invoice=7)")).to_contain_text("remind remind-7")
+        submit_selection(page, "Resolve selected", choice="They did not happen: resend")
+
+        expect(page.get_by_role("status")).to_contain_text("Resolved 24 effects.")
+        outage.assert_cleared()
+    assert len(posts) == 2
+
+
+def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path) -> None:
+    with Outage(tmp_path, lost=[7]) as outage, mounted(outage.app, allow_writes=True) as client:
+        page.goto(f"{client.base_url}effects")
+        page.get_by_label("Select all").check()
+        page.get_by_label("Select mail(invoice=7)").uncheck()
+        expect(page.locator(".selected")).to_have_text("23 selected")
+        page.get_by_label("They happened").check()
+        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Reason").fill("in the mail log")
+        page.get_by_role("button", name="Resolve selected").click()
+
+        expect(page.get_by_role("status")).to_contain_text("Resolved 23 effects.")
+        expect(page.locator("td.call")).to_have_text(["mail(invoice=7)"])
+
+
+@pytest.mark.parametrize("page", [DESKTOP], indirect=True, ids=["desktop"])
+def test_job_with_three_failed_attempts_fits_the_screen_and_shows_its_error_once(page: Page) -> None:
+    clock = ManualClock()
+    app = App(":memory:", clock=clock)
+
+    @app.effect
+    def reserve(invoice: int) -> None:
+        clock.advance(1)
+
+    @app.effect(not_performed=ConnectionError, retry=Retry(3))
+    def transfer(invoice: int) -> None:
+        clock.advance(1)
+        raise ConnectionError("503 Service Unavailable")
+
+    @app.handler(labels=lambda order: {"customer": order["customer"]})
+    def pay(order: dict[str, Any]) -> None:
+        reserve(order["invoice"])
+        transfer(order["invoice"])
+
+    with contextlib.closing(app), mounted(app, allow_writes=True) as client:
+        job = pay.submit({"invoice": 7, "customer": "ann", "cents": 900}, id="pay-7")
+        while job.info().status != "parked":
+            app.recover()
+            clock.advance(5)
+        page.goto(f"{client.base_url}job?handler=pay&id=pay-7")
+
+        assert page.evaluate("document.documentElement.scrollHeight") == 900
+        expect(page.locator(".call-row .label")).to_have_text(
+            ["pay history", "reserve(invoice=7)", "transfer(invoice=7)"]
+        )
+        expect(page.locator(".bar .failed")).to_have_count(3)
+        for row in page.locator(".call-row > summary .took").all():
+            row.click()
+        text = page.locator("main").inner_text()
+        assert (text.count("503 Service Unavailable"), "Attempt 3 failed" in text) == (1, True)

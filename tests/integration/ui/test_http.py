@@ -26,7 +26,9 @@ def form(app: App, action: str, **fields: str) -> dict[str, Any]:
 def check_pages_and_actions(app: App) -> None:
     with mounted(app, allow_writes=True) as client:
         for path, text in PAGES.items():
-            assert text in client.get(path).raise_for_status().text, path
+            page = client.get(path).raise_for_status().text
+            assert text in page, path
+            assert re.findall(r"(?i)stalled|unresolved|unfinished|intent|proof", page) == [], path
         for action, status in (("retry", "pending"), ("cancel", "cancelled")):
             assert "ticket 12" in client.post(POISON, data=form(app, action), follow_redirects=True).text
             fields = Admin(app.journal).job("fulfil", "poison").timeline[-1].fields

@@ -33,7 +33,8 @@ class Form:
         target, body = re.findall(r'method="post" action="([^"]+)"(.*?)</form>', self.page.text, re.DOTALL)[0]
         self.url = self.page.url.join(html.unescape(target))
         self.choices = re.findall(r'type="radio" name="action" value="([^"]+)"', body)
-        self.data = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', body), reason="ticket 12", **chosen)
+        inputs = re.findall(r'type="(?:hidden|checkbox)" name="(\w+)" value="([^"]*)"', body)  # All rows are selected.
+        self.data = {name: html.unescape(value) for name, value in inputs} | {"reason": "ticket 12", **chosen}
 
     def send(self, **options: Any) -> httpx.Response:
         return self._client.post(self.url, **{"data": self.data, "follow_redirects": True, **options})
@@ -52,7 +53,7 @@ def test_bulk_form_applies_only_to_the_jobs_of_its_preview(collector: Collector)
         collector.park("later")
 
         answer = " ".join(form.send().text.split())
-        assert "Retried 2 jobs. Skipped 1 job that changed after the preview." in answer
+        assert "Retried 2 jobs. Skipped 1 job that had changed" in answer
         collector.app.recover()
         assert form.send().status_code == 409
     assert collector.charges == ["a", "b"]
@@ -61,10 +62,13 @@ def test_bulk_form_applies_only_to_the_jobs_of_its_preview(collector: Collector)
 def test_each_form_acts_once_and_only_for_its_own_writable_site(collector: Collector) -> None:
     collector.duplicate("twice")
     collector.park("a")
+    collector.park("b", customer="ben")
+    collector.park("c", failure=TimeoutError)
     j = collector.app.journal
+    chosen = {"jobs?id=b": {"action": "retry"}, "effects": {"action": "resend"}}
     with mounted(j, allow_writes=True) as client, mounted(j) as reader:
-        for path in (BULK, effect_page(collector, "twice"), PAUSE, PAUSE, SCHEDULE):
-            form, head = Form(client, path), j.head()
+        for path in (BULK, effect_page(collector, "twice"), PAUSE, PAUSE, SCHEDULE, *chosen):
+            form, head = Form(client, path, **chosen.get(path, {})), j.head()
             assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
             assert form.send(data=form.data | {"reason": " "}).status_code == 400
             assert form.send(data=form.data | {"action": "erase"}).status_code == 400
@@ -77,7 +81,7 @@ def test_each_form_acts_once_and_only_for_its_own_writable_site(collector: Colle
             head, repeated = j.head(), form.send()
             assert (repeated.status_code, j.head()) == (409, head), path
     status = collector.admin.status()
-    assert (status.parked, status.duplicates, status.pauses, status.pending) == (0, 0, [], 2)
+    assert (status.parked, status.duplicates, status.pauses, status.pending) == (0, 0, [], 4)
 
 
 @pytest.mark.parametrize(
@@ -114,6 +118,34 @@ def test_diverged_job_shows_both_calls_and_accepts_the_change(collector: Collect
         form.send().raise_for_status()
     collector.app.recover()
     assert collector.statuses() == {"a": "completed"}
+
+
+@pytest.mark.parametrize("path", ["jobs", "bulk?action=retry"])
+def test_retry_of_several_jobs_accepts_changes_only_if_asked(collector: Collector, path: str) -> None:
+    collector.change_argument("a")
+    with mounted(collector.app, allow_writes=True) as client:
+        for chosen, status in (({}, "parked"), ({"accept-changes": "on"}, "completed")):
+            form = Form(client, path, action="retry", **chosen)
+            assert 'name="accept-changes"' in form.page.text
+            form.send().raise_for_status()
+            collector.app.recover()
+            assert (collector.statuses(), collector.charges) == ({"a": status}, ["a"])
+
+
+def test_form_resolves_only_the_effects_of_its_own_function(collector: Collector) -> None:
+    collector.park("a", failure=TimeoutError)
+    collector.method = "debit"
+    collector.park("b", failure=TimeoutError)
+    positions = [each.record.position for each in collector.admin.attention()]
+    with mounted(collector.app, allow_writes=True) as client:
+        form = Form(client, "effects", action="accepted", result='"ch-1"')
+        assert json.loads(form.data.pop("all")) == positions[:1]
+        assert "nothing is selected" in form.send().text
+
+        answer = form.send(data=form.data | {"all": json.dumps(positions)})
+
+    assert "Resolved 1 effect. Skipped 1 effect" in " ".join(answer.text.split())
+    assert [each.name for each in collector.admin.attention()] == ["debit"]
 
 
 @pytest.mark.parametrize("action,charges", [("accept-changes", 1), ("as-new", 2)])
@@ -179,7 +211,7 @@ def test_restore_is_reviewed_and_confirmed(collector: Collector, tmp_path: Path)
     with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
         assert "Review and confirm the restore" in client.get("").text
         form = Form(client, "restore")
-        assert ("2 unfinished jobs" in form.page.text, "charge, debit" in form.page.text) == (True, True)
+        assert ("2 open jobs" in form.page.text, "charge, debit" in form.page.text) == (True, True)
         assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
         assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
         assert Admin(j).status().restore_unconfirmed

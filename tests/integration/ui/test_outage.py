@@ -60,14 +60,12 @@ def test_operator_recovers_parked_invoices_and_each_is_charged_once(page: Page, 
         group.get_by_role("link", name="Pause effect").click()
         confirm(page, "Pause", "Stripe is down")
 
-        group.get_by_role("link", name="Example").click()
-        expect(page.locator("details[open] pre")).to_contain_text(
-            re.compile("in find_charge.*Stripe is down", re.DOTALL)
-        )
+        group.locator("small a").click()
+        expect(page.locator(".traceback pre", has_text="in find_charge").first).to_contain_text("Stripe is down")
 
         page.get_by_role("searchbox").fill("cus_7")
         page.get_by_role("searchbox").press("Enter")
-        found = page.locator("section", has_text="Jobs with the label").locator(".row strong")
+        found = page.locator("section", has_text="Jobs with the label").locator("td.id")
         expect(found).to_have_text(["in-15", "in-14"])
         found.get_by_role("link", name="in-14").click()
         expect(page.locator("#details")).to_contain_text("nightly")
