@@ -281,7 +281,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, tmp_path: Path) -> None:
 
         page.goto(str(client.base_url))
         expect(page.locator("#navigation .count")).to_have_text(["100 to review", "24 to review"])
-        expect(page.locator("#attention .row")).to_contain_text([re.compile("(?s)100 jobs.*503"), "24 calls"])
+        expect(page.locator("#attention .row")).to_contain_text([re.compile("100 jobs.*503", re.DOTALL), "24 calls"])
         page.get_by_role("link", name="Retry", exact=True).click()
         page.get_by_label("Reason").fill("the bank is back")
         page.get_by_role("button", name="Retry 100 jobs").click()
