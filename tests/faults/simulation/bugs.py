@@ -140,7 +140,9 @@ JOB_BUGS: Final = {
     "intent is not guarded by its limits": Bug(Permit, "guards", _without_limits, "exceeded|not counted", _LIMITED),
     "limit has no bound": Bug(LimitState, "room", lambda *_: 1, "exceeded", _LIMITED),
     "freed slot wakes no job": Bug(LimitStates, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
-    "dead owner keeps its slots": Bug(permits, "_free_slots", lambda *_: Write(), "neglect|stranded|freed", _LIMITED),
+    "dead owner keeps its slots": Bug(
+        permits, "_free_slots", lambda *_: Write(), "neglect|stranded|freed|never became idle", _LIMITED
+    ),
     "pause is ignored": Bug(
         Permit,
         "taker",

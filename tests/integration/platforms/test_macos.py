@@ -41,6 +41,7 @@ def test_macos_code_path_works_with_semaphores_and_without_linux_calls(disk_path
             "pytest",
             "-n0",
             "-pno:cacheprovider",
+            "--assert=plain",  # Otherwise pytest would load an installed package itself, without the simulation.
             "--timeout=120",
             "--timeout-method=thread",
             *TESTS,
