@@ -375,7 +375,7 @@ def test_call_is_not_repeated_after_a_fallback_has_hidden_an_unknown_outcome(app
     graph = builder.compile(InMemorySaver())
 
     invoke(graph, request(7))
-    assert "uncertain" in invoke(graph, request(7))["messages"][-1].content
+    assert "may have happened" in invoke(graph, request(7))["messages"][-1].content
     assert bank.read_text().split() == ["re_7"]
 
     (record,) = app.journal.effects()

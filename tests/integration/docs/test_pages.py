@@ -25,7 +25,7 @@ PAGES_TO_RUN = [
 def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
     guides = [
         *ROOT.glob("docs/jobs/*.md"),
-        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents")),
+        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents", "ui")),
     ]
     terms = re.compile(r"\bstalled|unresolved|unfinished|\bintents?\b|\bproof", re.IGNORECASE)
 

@@ -130,7 +130,7 @@ def test_exception_from_send_names_only_the_host(site: Site, status: int) -> Non
     error = caught.value.__cause__
     assert isinstance(error, httpx.HTTPStatusError)
     assert error.response.status_code == status
-    assert str(error).startswith("api.example ")
+    assert "from api.example" in str(error)
     assert MARKER not in str(error)
 
 

@@ -326,7 +326,7 @@ def test_unrecorded_outcome_is_written_after_a_reconnect(
     j, other = open_journal(wait_timeout=0), open_journal()
     network.faults = [None, *[fault] * 9]
 
-    with pytest.raises(EffectUnresolvedError, match="outcome-unrecorded"):
+    with pytest.raises(EffectUnresolvedError, match="outcome could not be committed"):
         accept(j, "k")
     network.faults = []
     if trigger == "close":
@@ -359,7 +359,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
         with pytest.raises(journal.EffectInFlightError, match=f"process {os.getpid()} on {socket.gethostname()}"):
             take_over()
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
-        with pytest.raises(EffectUnresolvedError, match="owner-silent"):
+        with pytest.raises(EffectUnresolvedError, match="process that is not responding"):
             take_over()
         other._store.retire_owner(j._store.owner)
         take_over()
@@ -415,7 +415,7 @@ def test_unknown_owner_is_silent_until_it_is_retired(open_journal: Open) -> None
 
 
 def assert_held_until_confirmed(j: Journal) -> None:
-    with pytest.raises(EffectUnresolvedError, match=r"\(restored\)"):
+    with pytest.raises(EffectUnresolvedError, match="journal was restored"):
         j.effect("k", run=unused())
     j.confirm_restored()
     assert accept(j, "k") == Accepted("proof", "run")
