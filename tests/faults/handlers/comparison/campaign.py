@@ -137,7 +137,7 @@ def run_batch(
         program, job = generate(seed, number), jobs[str(number)]
         outcome = job.result
         if job.status == "failed" and job.error:
-            outcome = "EffectFailedError" if "; the call " in job.error else job.error.partition(":")[0]
+            outcome = "EffectFailedError" if " the call " in job.error else job.error.partition(":")[0]
         as_job = Run(provider.calls(job.id), outcome)
         processes = [process for name, process in executions if name == job.id]
         results.append(Result(seed, program, job, run_as_python(program, job.id), as_job, processes))
