@@ -124,7 +124,7 @@ def main() -> None:
         with (
             app.worker(),
             serve(create_app(app, authorize=lambda _request: "ana", allow_writes=True)) as url,
-            browser.new_page(viewport={"width": 1200, "height": 830}) as page,
+            browser.new_page(viewport={"width": 1200, "height": 856}) as page,
         ):
             page.goto(url)
             page.screenshot(path=OUTPUT / "ui.png")

@@ -20,8 +20,6 @@ Values = dict[str, Any]
 
 _PAGE_ROWS: Final = 50
 _OVERVIEW_ROWS: Final = 5
-_OVERVIEW_EFFECTS_MAX: Final = 100
-"""The most uncertain effects that the overview reads to group them. It is refreshed every few seconds."""
 _SEARCH_ROWS: Final = 10
 """The jobs shown for each way in which a search can match. A link leads to the others."""
 _SEARCHED_EFFECTS_MAX: Final = 500
@@ -39,7 +37,7 @@ def overview(admin: Admin, query: Fields, status: Status) -> Values:
         raise ValueError(f"period must be one of {', '.join(_PERIODS)}, not {period!r}")
     return {
         "groups": admin.failures(),
-        "effects": admin.attention(limit=_OVERVIEW_EFFECTS_MAX) if status.uncertain else [],
+        "effects": admin.attention(limit=_PAGE_ROWS) if status.uncertain else [],
         "duplicates": admin.duplicates()[:_OVERVIEW_ROWS] if status.duplicates else [],
         "activity": admin.activity(_PERIODS[period], points=30),
         "periods": _PERIODS,

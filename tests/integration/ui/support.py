@@ -1,4 +1,5 @@
 import contextlib
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,6 +10,8 @@ from journal import App, Journal
 from journal.ui import create_app
 from tests.support.browser import serve
 
+JARGON = re.compile("stalled|unresolved|unfinished|intent|proof", re.IGNORECASE)
+"""Words that no page may show."""
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "job?handler=fulfil&id=poison"

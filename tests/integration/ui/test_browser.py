@@ -21,7 +21,7 @@ from starlette.routing import Route, Router
 from journal import App, Retry, Uncertain
 from journal.admin import Admin
 from journal.testing import ManualClock
-from tests.integration.ui.support import ACTION_PATHS, LOST, LOST_KEY, PAGES, POISON, mounted
+from tests.integration.ui.support import ACTION_PATHS, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
 from tests.support.incident import Outage
 from tests.support.shop import Shop
@@ -207,6 +207,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 urls.extend(links - set(urls))
             visited = Counter(url.partition("?")[0] for url in urls)
             assert (visited["job"], visited["effect"], visited["pause"], visited["schedule"]) == (7, 4, 4, 2)
+            assert JARGON.findall(seen) == []
             for title in (
                 "Resolve selected",
                 "Retry selected",

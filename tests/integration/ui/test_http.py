@@ -12,7 +12,7 @@ from starlette.responses import RedirectResponse
 from journal import App, NotPerformed
 from journal.admin import Admin
 from journal.ui import create_app
-from tests.integration.ui.support import LOST, LOST_KEY, PAGES, POISON, mounted
+from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.mailer import Mailer
 
 
@@ -28,7 +28,7 @@ def check_pages_and_actions(app: App) -> None:
         for path, text in PAGES.items():
             page = client.get(path).raise_for_status().text
             assert text in page, path
-            assert re.findall(r"(?i)stalled|unresolved|unfinished|intent|proof", page) == [], path
+            assert JARGON.findall(page) == [], path
         for action, status in (("retry", "pending"), ("cancel", "cancelled")):
             assert "ticket 12" in client.post(POISON, data=form(app, action), follow_redirects=True).text
             fields = Admin(app.journal).job("fulfil", "poison").timeline[-1].fields

@@ -3,6 +3,8 @@
 import html
 import json
 import re
+import subprocess
+import sys
 import threading
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,7 +16,7 @@ import pytest
 import journal
 from journal import App
 from journal.admin import Admin
-from tests.integration.ui.support import mounted
+from tests.integration.ui.support import JARGON, mounted
 from tests.support.incident import Collector, abandon_job, handler_of
 from tests.support.keys import key_in_job
 from tests.support.mailer import BY
@@ -255,3 +257,15 @@ def test_result_of_the_wrong_type_can_be_corrected(app: App) -> None:
         assert 'method="post"' not in client.get(page).text
 
     assert {job.id: job.result for job in app.jobs(status="completed")}["lost"] == "12345"
+
+
+def test_interrupted_direct_call_is_listed_and_resolved(tmp_path: Path) -> None:
+    script = "import os, sys, journal; journal.open(sys.argv[1]).run_effect('mail', lambda: os._exit(9))"
+    assert subprocess.run([sys.executable, "-c", script, tmp_path], check=False).returncode == 9
+    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+        for path in ("", "effects", "effects?all=1", 'effect?key="mail"'):
+            page = client.get(path).text
+            assert ("was interrupted" in page, JARGON.findall(page)) == (True, []), path
+
+        Form(client, 'effect?key="mail"', action="accepted", result="null").send().raise_for_status()
+        assert not Admin(j).status().needs_operator
