@@ -12,7 +12,6 @@ import pytest
 
 from journal import App, EffectFailedError, NotPerformed
 from journal.app.tasks import enclosing_timeouts
-from journal.ui import timeline
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS
@@ -520,9 +519,11 @@ def test_hidden_result_is_in_the_history_of_a_job_that_makes_no_further_call(
 
     pay.submit(1, id="a")
     site.run()
-    (hidden,) = [event for event in timeline.events(site.admin.job("pay", "a").timeline) if "hidden" in event.title]
-    assert hidden.subject == "transfer"
-    assert "gather()" in hidden.fields["reason"]
+    (hidden,) = [
+        entry.fields for entry in site.admin.job("pay", "a").timeline if entry.fields.get("outcome") == "hidden"
+    ]
+    assert hidden["effect"] == "transfer"
+    assert "gather()" in hidden["reason"]
 
 
 def test_retry_after_a_timeout_around_wait_for_repeats_no_effect(
