@@ -167,8 +167,8 @@ class Admin:
     ) -> list[EffectDetail]:
         """List the uncertain effects, sorted by key. Check each with its provider, and record the answer with `resolve`.
 
-        These may have happened, and no job or worker will find out. An effect that a parked job would continue after a
-        retry is not listed.
+        These may have happened, and no job or worker will find out. An interrupted direct call is listed while no worker
+        is running to look it up. An effect that a parked job would continue after a retry is not listed.
 
         Two other cases need `resolve`, and are listed too. In one, the result that you recorded has the wrong type and
         has parked a job. In the other, an interrupted direct call or a resend did not happen, and no caller is left to

@@ -48,13 +48,17 @@ def is_unsettled(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Ro
     return is_unseen or ledger.is_open(state)
 
 
-def needs_operator(state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]]) -> bool:
+def needs_operator(
+    state: Row[EffectEntry], calls: list[CallRecord], jobs: list[Row[JobRecord]], *, has_worker: bool
+) -> bool:
     """Return whether an effect is unsettled, and no job or worker will continue it.
 
     An effect that did not happen needs an operator only if it is an app's, and no caller has received that outcome.
     """
-    if any(call.due_at is not None for call in calls) or any(will_continue(job.record) for job in jobs):
+    if any(will_continue(job.record) for job in jobs):
         return False
+    if any(call.due_at is not None for call in calls):  # It waits for a worker's lookup or resend.
+        return not has_worker and ledger.is_open(state)
     return is_unsettled(state, calls, jobs) and (bool(calls) or ledger.is_open(state))
 
 

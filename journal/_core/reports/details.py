@@ -84,7 +84,10 @@ def needing_attention(store: Store) -> tuple[list[Row[EffectEntry]], list[JobRec
             found.append(state)
         elif entry.key not in continued and not (entry.phase is INTENT and is_alive(entry.owner)):
             undecided.append(state)
-    found += [state for state, calls, jobs in _callers(store, undecided) if needed.needs_operator(state, calls, jobs)]
+    has_worker = bool(undecided and job_reading.read_workers(store))
+    for state, calls, jobs in _callers(store, undecided):
+        if needed.needs_operator(state, calls, jobs, has_worker=has_worker):
+            found.append(state)
     listed = {state.record.key for state in found}
     return found, [job for job in blocked if job.status == "parked" and job.effect in listed]
 

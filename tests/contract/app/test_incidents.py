@@ -24,7 +24,7 @@ from journal import (
 )
 from journal.admin import Admin, Applied, LimitStatus
 from journal.testing import ManualClock
-from tests.support.apps import Service
+from tests.support.apps import Crash, Service
 from tests.support.incident import Collector, handler_of
 from tests.support.keys import key_in_job
 from tests.support.mailer import BY
@@ -53,6 +53,25 @@ def test_errors_that_differ_only_in_ids_form_one_group(collector: Collector) -> 
     assert (status.parked, status.to_retry, status.uncertain) == (5, 3, 2)
     assert groups[0].error == "ConnectionError: the provider is down (invoice 7)"
     assert [job.id for job in collector.admin.jobs(group=groups[0].id).jobs] == ["nine", "in_8", "7"]
+
+
+def test_interrupted_direct_call_is_reported_while_no_worker_can_look_it_up(tmp_path: Path) -> None:
+    with contextlib.closing(App(tmp_path / "journal")) as app:
+
+        @app.effect(once_per=lambda invoice: invoice)
+        def mail(invoice: int) -> None:
+            raise Crash
+
+        @mail.reconcile
+        def find_mail(invoice: int) -> None:
+            raise NotPerformed("not in the log")
+
+        with pytest.raises(Crash):
+            mail(7)
+
+        assert [effect.call for effect in Admin(app.journal).attention()] == ["mail(invoice=7)"]
+        with app.worker():
+            wait_until(lambda: not Admin(app.journal).status().needs_operator)
 
 
 def test_bulk_resolution_takes_only_the_shown_uncertain_effects_of_one_function(collector: Collector) -> None:
