@@ -32,16 +32,18 @@ _UsageError: Final[Any] = typer.BadParameter.__base__
 """The base class of parser errors, which Typer does not export."""
 
 
-class _PlainFlags:
+class _PlainHelp:
     def format_help(self: Any, ctx: Any, formatter: Any) -> None:
-        """Omit the type of flags, including Typer's own, because `<bool>` suggests that they take a value."""
+        """Omit Python's types: `<bool>` suggests that a flag takes a value, and `<Any>` says nothing of an argument."""
         for parameter in self.get_params(ctx):
-            if isinstance(parameter, TyperOption) and parameter.is_flag:
+            if not isinstance(parameter, TyperOption):
+                parameter.display_type_rich = lambda **_: None
+            elif parameter.is_flag:
                 parameter.metavar = ""
         super().format_help(ctx, formatter)  # type: ignore[misc]  # the other base class has it
 
 
-class _Command(_PlainFlags, TyperCommand):
+class _Command(_PlainHelp, TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Use `JOURNAL_URL` if the arguments do not start with a journal."""
         if (default := os.environ.get("JOURNAL_URL")) and self.params[0].name == "path":
@@ -51,7 +53,7 @@ class _Command(_PlainFlags, TyperCommand):
         return super().parse_args(ctx, args)
 
 
-class _Group(_PlainFlags, TyperGroup):
+class _Group(_PlainHelp, TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Find a command whose name has one word or two."""
         if (name := " ".join(args[:2])) in self.commands:

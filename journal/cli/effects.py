@@ -19,6 +19,8 @@ EffectName = Annotated[
     str | None,
     typer.Option("--name", metavar="FUNCTION", help="Select this effect function. With an ID, it may also be a call."),
 ]
+APP_WORDS = {"intent": "started", "released": "no result", "proof": "result", "proof-rejected": "result-rejected"}
+"""An app's jobs and calls are not shown in the terms of the event journal."""
 
 _HINTS = {
     "unfinished": "run recovery, call each effect again, or use `journal resolve` (exit status 1)",
@@ -193,13 +195,14 @@ def _format_row(admin: Admin, record: EffectRecord) -> tuple[object, ...]:
     effect = None
     with contextlib.suppress(EffectPrunedError):  # Retention may delete it during the listing.
         effect = admin.effect(record.key)
+    words = APP_WORDS if effect and effect.name else {}
     return (
         _truncate(effect.call if effect else common.format_key(record.key)),
-        record.phase,
+        words.get(record.phase, record.phase),
         record.attempts,
         common.format_time(record.last_at),
         record.via,
-        record.reason and _truncate(record.reason),
+        record.reason and _truncate(words.get(record.reason, record.reason)),
         record.position,
         effect and effect.op_id and common.format_key(effect.op_id),
     )

@@ -149,9 +149,8 @@ def _find(
 
 def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> str | None:
     record = effect.record
-    needs_running = effect.name and record.phase == "failed" and (_holds_job(effect) or not effect.may_have_happened)
-    if needs_running and isinstance(outcome, journal.Accepted):
-        remedy = "`journal retry`" if _holds_job(effect) else "--not-performed with --resend"
+    if effect.needs_running and isinstance(outcome, journal.Accepted):
+        remedy = "`journal retry`" if effect.holds_job else "--not-performed with --resend"
         return (
             f"{effect.call} has failed, and --accepted would count it as done WITHOUT RUNNING IT; use {remedy}. "
             f"Only if the provider has a record of it, resolve it alone with --at {record.position}"
@@ -182,7 +181,7 @@ def _confirm(effects: list[EffectDetail], outcome: Outcome, resend: bool) -> Non
 
 def _warn_if_unsent(effects: list[EffectDetail]) -> None:
     """Warn if no job will run one of the effects again after it is recorded as not performed."""
-    effect = next((each for each in effects if not _holds_job(each)), None)
+    effect = next((each for each in effects if not each.holds_job), None)
     if effect is None:
         return
     if effect.can_resend:
@@ -236,11 +235,7 @@ def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcom
     if _refusal(admin, effect, outcome, resend=True):
         _warn_if_unsent([effect])
         return outcome, why, False
-    return outcome, why, _holds_job(effect) or typer.confirm("Resend it?", err=True)
-
-
-def _holds_job(effect: EffectDetail) -> bool:
-    return any(job.key == effect.record.key for job in effect.jobs)
+    return outcome, why, effect.holds_job or typer.confirm("Resend it?", err=True)
 
 
 def _describe(effect: EffectDetail) -> str:
@@ -252,7 +247,7 @@ def _record(admin: Admin, effect: EffectDetail, answer: tuple[Outcome, str, bool
     admin.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=effect.record.position)
     settled = admin.journal.record(key) or effect.record
     text = f"{settled.phase} at position {settled.position}"
-    if isinstance(outcome, journal.NotPerformed) and (resend or _holds_job(effect)):
+    if isinstance(outcome, journal.NotPerformed) and (resend or effect.holds_job):
         text = "not performed; a worker will run it again"
     common.print_item(settled, f"{_describe(effect)} was recorded as {text}", as_json)
 

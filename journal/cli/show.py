@@ -15,7 +15,7 @@ from journal import EffectPrunedError, LogEntry
 from journal._codec.text import format_call
 from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
-from journal.cli.effects import EffectName, effects_of_job, find_key
+from journal.cli.effects import APP_WORDS, EffectName, effects_of_job, find_key
 from journal.cli.jobs import HandlerName, explain_expiry, print_jobs
 
 KeyArgument = Annotated[
@@ -28,8 +28,6 @@ KeyArgument = Annotated[
 ]
 
 _DETAILS = ("wait", "operation", "attempt", "via", "reason", "error", "proof", "value", "result", "actor", "note")
-_APP_WORDS = {"intent": "started", "released": "no result", "proof": "result", "proof-rejected": "result-rejected"}
-"""The history of an app's job or call does not use the terms of the event journal."""
 _HINTS = {
     "intent": "the effect may have happened; the next call with this key reconciles or retries it",
     "failed": "the next call with this key retries the effect",
@@ -85,7 +83,7 @@ def show(
         title = detail.call if detail else common.format_key(effect_key)
         common.print_line(f"{title}  ({events[0].guarantee.replace('_', ' ')})")
         entries = [LogEntry(each.position, "effect", each.at, asdict(each) | {"key": None}) for each in events]
-        _print_timeline(entries, _APP_WORDS if detail and detail.name else {})
+        _print_timeline(entries, APP_WORDS if detail and detail.name else {})
         for field, value in context.items():
             common.print_line(f"{field} {common.format_json(value)}")
         _print_tracebacks(tracebacks)
@@ -108,7 +106,7 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
             for line in _describe_job(detail):
                 common.print_line(line)
             print("\nIts content was erased.\n" if detail.is_erased else "")
-            _print_timeline(detail.timeline, _APP_WORDS, detail.job.error)
+            _print_timeline(detail.timeline, APP_WORDS, detail.job.error)
             _print_tracebacks(detail.tracebacks)
     if jobs:
         return True

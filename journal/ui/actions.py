@@ -103,9 +103,14 @@ def outcome_of(action: str, why: str = "", result: Any = None) -> dict[str, Any]
 def resolve(sent: Submitted) -> str:
     """Record the outcome of an effect."""
     action = sent.choice("accepted", "resend", "not-performed", "uncertain")
-    outcome = _chosen_outcome(sent, action)
+    key, outcome = fields.key(sent.query), _chosen_outcome(sent, action)
+    effect = sent.admin.effect(key)
+    if action == "accepted" and effect and effect.needs_running and "despite-failure" not in sent.form:
+        raise HTTPException(
+            409, "It has failed, and would count as done without running. Retry it, or confirm the provider's record."
+        )
     try:
-        sent.admin.resolve(fields.key(sent.query), **outcome, **sent.by, expected_position=sent.position)
+        sent.admin.resolve(key, **outcome, **sent.by, expected_position=sent.position)
     except journal.EffectConflictError as error:
         _require(not error.record or error.record.position == sent.position)
         raise

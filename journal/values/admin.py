@@ -168,6 +168,9 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
         arguments: The arguments of the call, by name.
         call: The call as short text, such as `mail(invoice=7)`. If the effect has no `name`, this is its key.
         may_have_happened: `False` if the effect is known not to have happened.
+        holds_job: Whether a job has stopped at this effect.
+        needs_running: Whether this `@app.effect` has failed, and either holds a job or is known not to have happened.
+            Resolving it as `Accepted` would count it as done without running it.
     """
 
     record: EffectRecord
@@ -175,6 +178,8 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
     arguments: dict[str, Any] | None
     call: str
     may_have_happened: bool
+    holds_job: bool
+    needs_running: bool
     jobs: list[JobInfo]
     stream: str | None
     op_id: str | None

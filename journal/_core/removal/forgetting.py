@@ -77,8 +77,8 @@ def _plan_for_id(row: Row[Any], parent: bytes | None, scope: Scope, reader: Read
     decision = _plan_for_jobs(jobs, scope, reader)
     if decision is None and scope.reused:
         raise RuntimeError(
-            f"the ID {row.record.op_id!r} belongs to a child of an earlier job with this job's ID, which an unfinished "
-            "job, an unresolved effect or a reader of its stream still needs; retry the job after that has ended, or "
+            f"the ID {row.record.op_id!r} belongs to a child of an earlier job with this job's ID, which an open "
+            "job, an open effect or a reader of its stream still needs; retry the job after that has ended, or "
             "give the child another ID"
         )
     return decision

@@ -126,7 +126,7 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
     _, calls, jobs = next(_callers(store, [state]))
     position = jobs[0].record.operation if jobs else state.record.operation
     operation: Any = _read_operation(store, position or operation_in_key(store, state.record.key))
-    is_held = is_repeated_by_job([job for job in jobs if job.record.effect == state.record.key], calls)
+    held = [job for job in jobs if job.record.effect == state.record.key]
     arguments = next((decode_json(call.arguments) for call in calls if call.arguments), None)
     return EffectDetail(
         record=record,
@@ -134,11 +134,13 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
         arguments=arguments,
         call=format_call(calls[0].name, arguments) if calls else format_key(record.key),
         may_have_happened=may_have_happened(state.record),
+        holds_job=bool(held),
+        needs_running=bool(calls) and record.phase == "failed" and (bool(held) or not may_have_happened(state.record)),
         jobs=list(map(info_of, jobs)),
         stream=operation and operation.record.stream,
         op_id=operation and operation.record.op_id,
         operation=operation and decode_json(operation.record.payload or b"null"),
-        can_resend=record.phase != "accepted" and (is_held or any(map(is_resendable, calls))),
+        can_resend=record.phase != "accepted" and (is_repeated_by_job(held, calls) or any(map(is_resendable, calls))),
         is_resend_due=any(is_resend_due(call, state) for call in calls),
         worker=_worker_of(store, state.record, jobs),
     )

@@ -34,7 +34,8 @@ def check_pages_and_actions(app: App) -> None:
             fields = Admin(app.journal).job("fulfil", "poison").timeline[-1].fields
             assert (fields["status"], fields["actor"]) == (status, "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
-            client.post(LOST, data=form(app, action, result='"message-2"'), follow_redirects=True).raise_for_status()
+            data = form(app, action, result='"message-2"') | {"despite-failure": "on"}
+            client.post(LOST, data=data, follow_redirects=True).raise_for_status()
             event = app.journal.history(LOST_KEY)[-1]
             assert (event.phase, event.reason) == (phase, "ticket 12 (by ana)")
         app.recover()

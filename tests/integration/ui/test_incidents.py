@@ -61,6 +61,16 @@ def test_bulk_form_applies_only_to_the_jobs_of_its_preview(collector: Collector)
     assert collector.charges == ["a", "b"]
 
 
+def test_failed_effect_is_recorded_as_done_only_with_a_confirmation(collector: Collector) -> None:
+    collector.park("a")
+    with mounted(collector.app, allow_writes=True) as client:
+        form = Form(client, effect_page(collector, "a"), action="accepted", result='"ch-1"')
+
+        assert (form.send().status_code, collector.statuses()) == (409, {"a": "parked"})
+        assert 'name="despite-failure"' in form.page.text
+        assert form.send(data=form.data | {"despite-failure": "on"}).status_code == 200
+
+
 def test_each_form_acts_once_and_only_for_its_own_writable_site(collector: Collector) -> None:
     collector.duplicate("twice")
     collector.park("a")

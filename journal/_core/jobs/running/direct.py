@@ -232,11 +232,8 @@ class BackgroundLookup(AppCall):
         if getattr(write.records[-1], "previous", 0) != self._resend_after:
             raise AttemptRefused
         yield from self.permit.release()
-        return (
-            yield from self._recorder.record_all(
-                [], write, self.permit.taker(write.records[-1].at, self.permit.pauses())
-            )
-        )
+        taker = self.permit.taker(write.records[-1].at, self.permit.pauses())
+        return (yield from self._recorder.record_all([], write, taker))
 
     def confirm_start(self) -> Steps[None]:
         """Wait in place, because the intent has used up the operator's request."""
