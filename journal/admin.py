@@ -445,13 +445,15 @@ class Admin:
         each in `positions`. The other arguments are those of `resolve`.
 
         An effect is skipped if `attention` no longer lists it at that position, or if `resolve` refuses the outcome.
-        `Accepted` also skips an effect with `EffectDetail.needs_running`. If the call is interrupted, repeat it.
+        So is one with `EffectDetail.was_resent`, and for `Accepted` one with `needs_running`; use `resolve` for those. If
+        the call is interrupted, repeat it.
         """
         shown = {check_int(position, "each position") for position in positions}
         changed = 0
         for effect in self.attention(name=check_name(name, "name", STREAM_BYTES_MAX), limit=None):
             key, position = effect.record.key, effect.record.position
-            if position in shown and not (effect.needs_running and isinstance(outcome, Accepted)):
+            needs_own_answer = effect.was_resent or (effect.needs_running and isinstance(outcome, Accepted))
+            if position in shown and not needs_own_answer:
                 with suppress(EffectConflictError, EffectInFlightError):
                     self.resolve(key, outcome, actor=actor, reason=reason, resend=resend, expected_position=position)
                     changed += 1

@@ -139,9 +139,7 @@ def find_key(admin: Admin, target: str, name: str | None, *sources: Callable[[],
     found = next(filter(None, matches), {})
     if not found:
         wanted = f" and the name {name}" if name else ""
-        common.fail(
-            f"no effect has the key, call or job ID {target}{wanted}; see `journal status` or `journal effects`"
-        )
+        common.fail(f"no effect matches {target}{wanted}; pass the ID of its job, which `journal effects` lists")
     if len(found) > 1:
         choices = found.values() if len(set(found.values())) == len(found) else map(common.format_key, found)
         common.fail(f"several effects match; pass --name with one of: {' '.join(map(shlex.quote, choices))}")
@@ -151,6 +149,17 @@ def find_key(admin: Admin, target: str, name: str | None, *sources: Callable[[],
 def _matches(effect: EffectDetail, target: str, name: str | None) -> bool:
     targets = (effect.call, effect.op_id, *(job.id for job in effect.jobs))
     return target in targets and name in (None, effect.name, effect.call, common.format_key(effect.record.key))
+
+
+def remark(effect: EffectDetail) -> str:
+    """Return what sets a listed effect apart from one that is simply uncertain, as a suffix for its line."""
+    if effect.record.phase == "accepted":
+        return "  (the recorded result has the wrong type)"
+    if not effect.may_have_happened:
+        return "  (did not happen; no caller is left to repeat it)"
+    if effect.was_resent:
+        return "  (sent again since the last answer)"
+    return ""
 
 
 def effects_of_job(admin: Admin, job_id: str, handler: str | None = None) -> list[EffectDetail]:

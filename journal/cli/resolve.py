@@ -12,7 +12,7 @@ import typer
 import journal
 from journal.admin import Admin, EffectDetail
 from journal.cli import actions, common
-from journal.cli.effects import EffectName, effects_of_job, find_key, print_effects
+from journal.cli.effects import EffectName, effects_of_job, find_key, print_effects, remark
 
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
 
@@ -86,7 +86,7 @@ def resolve(
 
     If a result has the wrong type and parks its job, resolve the effect again with `--accepted` to correct it.
 
-    Exits with 1 if some effects were skipped because they changed, succeeded or are still running.
+    Exits with 1 if no effect matches, or if some were skipped because they changed, were sent again or are running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
     has_target = every or target is not None
@@ -110,7 +110,7 @@ def resolve(
             selected = admin.attention(name=name, prefix=common.parse_prefix(admin.journal, prefix), limit=None)
             effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
         if not selected:
-            common.warn("no uncertain effect matches; for parked jobs, see `journal status`")
+            common.fail("no uncertain effect matches; see `journal status`", common.EXIT_FOUND)
         if dry_run or every:
             common.print_list(effects, print_effects, as_json)
         if dry_run:
@@ -142,9 +142,18 @@ def _find(
         common.fail(common.unknown_key_message(key))
     if outcome is not None and position is not None:
         admin.check_resolve(key, outcome, resend=resend, expected_position=position)
-    elif outcome is not None and (refusal := _refusal(admin, effect, outcome, resend)):
+    elif outcome is not None and (refusal := _resent(effect) or _refusal(admin, effect, outcome, resend)):
         common.fail(refusal)
     return effect
+
+
+def _resent(effect: EffectDetail) -> str | None:
+    if not effect.was_resent:
+        return None
+    return (
+        f"{_describe(effect)} was SENT AGAIN after an earlier answer; check the provider again, "
+        f"then resolve it alone with --at {effect.record.position}"
+    )
 
 
 def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> str | None:
@@ -163,7 +172,7 @@ def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool 
 
 
 def _is_allowed(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool) -> bool:
-    if refusal := _refusal(admin, effect, outcome, resend):
+    if refusal := _resent(effect) or _refusal(admin, effect, outcome, resend):
         common.warn(f"skipped {refusal}")
     return refusal is None
 
@@ -209,7 +218,7 @@ def _ask_each(admin: Admin, effects: list[EffectDetail], reason: str | None, act
 def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcome, str, bool] | None:
     """Return the operator's outcome, reason and whether to resend, or `None` to skip the effect."""
     prompt, record = partial(typer.prompt, err=True), effect.record
-    common.warn(f"{_describe(effect)}, since {common.format_time(record.last_at)}")
+    common.warn(f"{_describe(effect)}, since {common.format_time(record.last_at)}{remark(effect)}")
     for label, value in (
         ("input", effect.arguments or effect.operation),
         ("error", record.error),

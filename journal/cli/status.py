@@ -12,7 +12,7 @@ from journal._codec.text import format_bounds
 from journal.admin import Admin, EffectDetail, FailureGroup, LimitStatus, Status, WorkerInfo
 from journal.cli import common
 from journal.cli.backup import describe_restore
-from journal.cli.effects import print_duplicates
+from journal.cli.effects import print_duplicates, remark
 from journal.cli.schedules import print_schedules
 
 _LISTED_MAX: Final = 10
@@ -138,9 +138,8 @@ def _print_uncertain(effects: list[EffectDetail], path: str, limit: int | None) 
         common.print_line(f"  {common.format_count(len(group), 'call')} of {name or 'the event journal'}")
         _print_error(group[0].record.error or "No error was recorded.")
         for effect in group[:limit]:
-            note = "" if effect.may_have_happened else "  (did not happen; no caller is left to repeat it)"
             common.print_line(
-                f"      {common.format_key(effect.op_id) if effect.op_id else 'no job'}  {effect.call}{note}"
+                f"      {common.format_key(effect.op_id) if effect.op_id else 'no job'}  {effect.call}{remark(effect)}"
             )
         _print_omitted(len(group), limit, "      ")
         common.print_line(f"    journal resolve {path}{f' --name {shlex.quote(name)}' if name else ''}")

@@ -171,6 +171,8 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
         holds_job: Whether a job has stopped at this effect.
         needs_running: Whether this `@app.effect` has failed, and either holds a job or is known not to have happened.
             Resolving it as `Accepted` would count it as done without running it.
+        was_resent: Whether it was attempted again after an operator's answer, and needs a new one. An earlier check of
+            the provider says nothing about that attempt.
     """
 
     record: EffectRecord
@@ -180,6 +182,7 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
     may_have_happened: bool
     holds_job: bool
     needs_running: bool
+    was_resent: bool
     jobs: list[JobInfo]
     stream: str | None
     op_id: str | None

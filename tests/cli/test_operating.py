@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from journal import App
+from journal import Accepted, App
 from journal.admin import Admin
 from journal.cli.app import app
 from tests.support.cli import LogFile, run, run_json
-from tests.support.mailer import Mailer
+from tests.support.mailer import BY, Mailer
 
 Command = Callable[..., Result]
 
@@ -77,6 +77,23 @@ def test_effect_that_did_not_happen_is_accepted_only_at_its_position(mailer: Mai
     assert "perform it by hand" in command("resolve a --not-performed mistake --reason r", 2).stderr
 
 
+def test_answer_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(mailer: Mailer, command: Command) -> None:
+    mailer.run("a", "mail:bob", "mail:eve", failure=TimeoutError)
+    resend = """resolve 'mail(to="bob", text="hello")' --not-performed lost --resend --reason r"""
+    command(resend)
+    mailer.recover(1, TimeoutError)
+    assert "sent again" in command("status", 1).stdout
+
+    refusal = command(resend, 2).stderr
+    assert "resolved 1 effect" in command("resolve --all --name mail --accepted '\"m\"' --reason r", 1).stdout
+    (left,) = mailer.admin.attention()
+    assert mailer.admin.resolve_all("mail", [left.record.position], Accepted("m"), **BY).skipped == 1
+
+    command(f"{resend} --at {refusal.split()[-1]}")
+    mailer.recover()
+    assert mailer.attempts == ["bob", "eve", "bob", "bob"]
+
+
 def test_interactive_resolution_asks_about_each_effect(mailer: Mailer, command: Command) -> None:
     mailer.run("a", "mail:a", "mail:b", "mail:c", "mail:d", failure=TimeoutError)
     command("resolve --reason checked", answers='what\nyes\n"m-1"\nno\ny\nunknown\n\n')
@@ -123,7 +140,7 @@ def test_invalid_command_changes_nothing(mailer: Mailer, command: Command) -> No
         "erase a --stream orders": "exactly one",
         "resolve --uncertain": "--all",
         "resolve --all --uncertain": "--all needs --name",
-        "resolve b --uncertain": "no effect has the key, call or job ID b",
+        "resolve b --uncertain": "no effect matches b",
         """resolve '["secret","bob"]' --not-performed lost --resend""": "not all stored",
     }.items():
         assert message in command(f"{line} --reason checked", 2).stderr

@@ -14,6 +14,7 @@ from journal._codec.payloads import decode_json
 from journal._codec.text import format_call, format_key
 from journal._core import tombstones
 from journal._core.effects.ledger import may_have_happened, read_state, record_of
+from journal._core.effects.reading import read_events
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
@@ -136,6 +137,7 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
         may_have_happened=may_have_happened(state.record),
         holds_job=bool(held),
         needs_running=bool(calls) and record.phase == "failed" and (bool(held) or not may_have_happened(state.record)),
+        was_resent=_was_resent(store, state),
         jobs=list(map(info_of, jobs)),
         stream=operation and operation.record.stream,
         op_id=operation and operation.record.op_id,
@@ -144,6 +146,12 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
         is_resend_due=any(is_resend_due(call, state) for call in calls),
         worker=_worker_of(store, state.record, jobs),
     )
+
+
+def _was_resent(reader: Reader, state: Row[EffectEntry]) -> bool:
+    if state.record.attempts < 2 or state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE:
+        return False
+    return any(row.record.via is VIA_RESOLVE for row in read_events(reader, state))
 
 
 def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
