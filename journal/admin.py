@@ -416,7 +416,8 @@ class Admin:
         one more attempt with the stored arguments. The job's replays still see the old outcome.
 
         `actor` is your name and `reason` your explanation. They are stored as `<reason> (by <actor>)`. To act only if
-        the effect is unchanged since you read it, pass its `EffectRecord.position` as `expected_position`.
+        the effect is unchanged since you read it, pass its `EffectRecord.position` as `expected_position`. That is
+        required if the effect was sent again after an earlier answer.
 
         Raises:
             EffectConflictError: The effect is unknown, is already recorded as having happened, or has changed since
@@ -485,8 +486,13 @@ class Admin:
     def _position_of(self, key: Key, expected_position: int | None) -> int:
         if expected_position is not None:
             return expected_position
-        record = self.journal.record(key)
-        return record.position if record else 0
+        effect = self.effect(key)
+        if effect is None:
+            return 0
+        if effect.was_resent:
+            problem = "it was sent again after an earlier answer; check the provider again, and pass expected_position"
+            raise EffectConflictError(key, problem, effect.record)
+        return effect.record.position
 
     def acknowledge(self, key: Key, *, actor: str, reason: str, expected_position: int | None = None) -> bool:
         """Record that you have dealt with an effect that happened twice, for example by a refund.

@@ -289,7 +289,7 @@ def test_resolve_requires_the_current_position(path: Path) -> None:
             ["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--accepted", "NaN"],
             "cannot store the --accepted value",
         ),
-        (["resolve", "PATH", "unknown", "--at", "6", "--reason", "r", "--uncertain"], "no effect has the key"),
+        (["resolve", "PATH", "unknown", "--at", "6", "--reason", "r", "--uncertain"], "no effect matches"),
         (
             ["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--uncertain", "--log", "PATH"],
             "Permission denied" if os.name == "nt" else "Is a directory",

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from journal import Accepted, App
+from journal import Accepted, App, EffectConflictError
 from journal.admin import Admin
 from journal.cli.app import app
 from tests.support.cli import LogFile, run, run_json
@@ -88,6 +88,8 @@ def test_answer_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(maile
     assert "resolved 1 effect" in command("resolve --all --name mail --accepted '\"m\"' --reason r", 1).stdout
     (left,) = mailer.admin.attention()
     assert mailer.admin.resolve_all("mail", [left.record.position], Accepted("m"), **BY).skipped == 1
+    with pytest.raises(EffectConflictError, match="sent again"):
+        mailer.admin.resolve(left.record.key, Accepted("m"), **BY)
 
     command(f"{resend} --at {refusal.split()[-1]}")
     mailer.recover()

@@ -14,7 +14,7 @@ from journal._codec.payloads import decode_json
 from journal._codec.text import format_call, format_key
 from journal._core import tombstones
 from journal._core.effects.ledger import may_have_happened, read_state, record_of
-from journal._core.effects.reading import read_events
+from journal._core.effects.reading import read_current_events
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
@@ -29,6 +29,7 @@ from journal._format.job_index import EVENTS, JOBS, Topic
 from journal._format.records import (
     ACCEPTED,
     ERASED,
+    FAILED,
     INTENT,
     STATUSES,
     UNCERTAIN,
@@ -149,9 +150,10 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
 
 
 def _was_resent(reader: Reader, state: Row[EffectEntry]) -> bool:
-    if state.record.attempts < 2 or state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE:
+    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE:
         return False
-    return any(row.record.via is VIA_RESOLVE for row in read_events(reader, state))
+    events = (row.record for row in read_current_events(reader, state.record.key, read_state))
+    return any(event.via is VIA_RESOLVE and event.phase is FAILED for event in events)
 
 
 def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:

@@ -186,7 +186,7 @@ def test_direct_call_is_resent_from_its_stored_arguments(deploy: Any) -> None:
     admin.resolve(("charge", 7), LOST, resend=True, **BY)
     service.recover(0, 3_600)
     assert "no longer fit" in str(admin.attention()[0].record.error)
-    admin.resolve(("charge", 7), LOST, resend=True, **BY)
+    admin.resolve(("charge", 7), LOST, resend=True, expected_position=admin.attention()[0].record.position, **BY)
     service = deploy()
     service.effect(lambda order: order + 1, once_per=by_order)
     service.recover()
