@@ -142,22 +142,18 @@ def _find(
         common.fail(common.unknown_key_message(key))
     if outcome is not None and position is not None:
         admin.check_resolve(key, outcome, resend=resend, expected_position=position)
-    elif outcome is not None and (refusal := _resent(effect) or _refusal(admin, effect, outcome, resend)):
+    elif outcome is not None and (refusal := _refusal(admin, effect, outcome, resend)):
         common.fail(refusal)
     return effect
 
 
-def _resent(effect: EffectDetail) -> str | None:
-    if not effect.was_resent:
-        return None
-    return (
-        f"{_describe(effect)} was SENT AGAIN after an earlier answer; check the provider again, "
-        f"then resolve it alone with --at {effect.record.position}"
-    )
-
-
 def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool = False) -> str | None:
     record = effect.record
+    if effect.was_resent:
+        return (
+            f"{_describe(effect)}: it was SENT AGAIN after an earlier answer; check the provider again, "
+            f"then resolve it alone with --at {record.position}"
+        )
     if effect.needs_running and isinstance(outcome, journal.Accepted):
         remedy = "`journal retry`" if effect.holds_job else "--not-performed with --resend"
         return (
@@ -172,7 +168,7 @@ def _refusal(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool 
 
 
 def _is_allowed(admin: Admin, effect: EffectDetail, outcome: Outcome, resend: bool) -> bool:
-    if refusal := _resent(effect) or _refusal(admin, effect, outcome, resend):
+    if refusal := _refusal(admin, effect, outcome, resend):
         common.warn(f"skipped {refusal}")
     return refusal is None
 
@@ -229,6 +225,8 @@ def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcom
     refusals = {answer: _refusal(admin, effect, outcome) for answer, outcome in _ANSWERS.items()}
     common.warn(f"  {refusals['yes'] or refusals['no'] or _DUPLICATE_WARNING}")
     choices = [*(answer for answer in refusals if refusals[answer] is None), "skip"]
+    if choices == ["skip"]:
+        return None
     answer = None
     while answer not in choices:
         answer = prompt(f"Did it happen? ({', '.join(choices)})", default="skip")
