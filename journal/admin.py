@@ -376,19 +376,19 @@ class Admin:
         *,
         actor: str,
         reason: str,
-        event_id: str | UUID | None = None,
+        message_id: str | UUID | None = None,
         expected_position: int | None = None,
     ) -> bool:
         """Send a job a value, such as an approval, which its handler receives from `app.wait_for(name)`.
 
         This is `Job.deliver` for a job that you know by its handler's name and its `id`. `actor` is your name and
-        `reason` your explanation; both are stored. To send several values under one name, give each its own `event_id`.
+        `reason` your explanation; both are stored. To send several values under one name, give each its own `message_id`.
         To act only if the job is unchanged since you read it, pass its `JobInfo.position` as `expected_position`.
 
         Return `False` if the value is ignored, because a different value came first, the wait has timed out or the job
         has finished.
         """
-        event = messages.new_event(self._ctx, name, value, event_id, actor=actor, note=reason)
+        event = messages.new_event(self._ctx, name, value, message_id, actor=actor, note=reason)
         steps = actions.deliver(event, self._ctx, _finder(handler, id, expected_position))
         return self._act("deliver", steps, actor, reason, handler=handler, op_id=str(id), wait=name)
 

@@ -128,11 +128,10 @@ def open(  # noqa: A001 - used as journal.open
         ImportError: `path` is a URL, and the `postgres` extra is not installed.
         JournalUnavailableError: The server is unreachable. Unless `readonly` is true, also raised if the server is a
             standby or has `fsync=off`.
-        JournalLockedError: The journal is already open in this process.
+        JournalUsageError: The journal is already open in this process, or its directory is on a network file system.
         JournalBusyError: Another process kept creating or replacing the data file for `wait_timeout`, or a
             process in another PID namespace has the same PID.
         UnsupportedFormatError: The directory holds other files, another format or a corrupt data file.
-        UnsupportedFilesystemError: The directory is on a network file system.
     """
     return Journal(Handle(SimpleNamespace(**locals())))
 
@@ -147,7 +146,7 @@ class Journal(JournalBase):
     effects are numbered together, from 1. That number is a record's `position`.
 
     A write is durable when its method returns. Any write can raise `JournalFullError`, `JournalBusyError`,
-    `CommitFailedError` or `JournalReadonlyError`, and has then changed nothing. On PostgreSQL, any call can raise
+    `CommitFailedError` or `JournalUsageError`, and has then changed nothing. On PostgreSQL, any call can raise
     `JournalUnavailableError`.
     """
 

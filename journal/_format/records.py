@@ -258,7 +258,7 @@ Place = Literal["backlog", "behind", "ready", "claimed", "suspended", "checking"
 """
 
 WaitReason = Literal[
-    "sleep", "event", "job", "delay", "limit", "paused", "retry", "grace", "in-flight", "restored", "storage-error"
+    "sleep", "message", "job", "delay", "limit", "paused", "retry", "grace", "in-flight", "restored", "storage-error"
 ]
 ParkReason = Literal[
     "uncertain", "retries-exhausted", "error", "conflict", "invalid-operation", "code-changed", "diverged"

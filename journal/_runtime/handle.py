@@ -39,9 +39,8 @@ from journal.errors import (
     CorruptRecordError,
     JournalClosedError,
     JournalError,
-    JournalForkedError,
-    JournalReadonlyError,
     JournalUnavailableError,
+    JournalUsageError,
 )
 from journal.values import Cursor, Stats
 from recovery.retry import to_seconds
@@ -198,16 +197,16 @@ class Handle:
     def check(self, is_write: bool = False, may_be_closed: bool = False) -> None:
         """Reject a call in a forked child, inside a hook or after `close`, and a write through a read-only handle."""
         if self._pid != os.getpid():
-            raise JournalForkedError(self.store.location, self._pid)
+            raise JournalClosedError(self.store.location, f"process {self._pid} opened it before a fork")
         if hooks.inside.get() is not None:
             hooks.reject_calls()
         if self.store.closed_reason is not None and not may_be_closed:
             raise JournalClosedError(self.store.location, self.store.closed_reason)
         if is_write and not self.store.owner:
-            raise JournalReadonlyError(self.store.location)
+            raise JournalUsageError(self.store.location)
 
     def check_writable(self) -> None:
-        """Act like `check`, and also raise `JournalReadonlyError` if the handle is read-only."""
+        """Act like `check`, and also raise `JournalUsageError` if the handle is read-only."""
         self.check(True)
 
     def reusable(self, call: EffectCall) -> _store.Row | None:

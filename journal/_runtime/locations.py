@@ -40,7 +40,7 @@ def restore(
         FileExistsError: `path` is not empty.
         ValueError: `path` is inside `backup`.
         UnsupportedFormatError: `backup` has another format or a corrupt data file.
-        UnsupportedFilesystemError: `path` is on a network file system.
+        JournalUsageError: `path` is on a network file system.
         CorruptRecordError: A record is corrupt.
         JournalBusyError: Another process is writing to `backup` or `path`.
         JournalFullError: The disk is full.

@@ -69,6 +69,8 @@ def _convert(kind: type[records.Stored], fields: dict[str, Any]) -> None:
             fields["due_at"] = None
         if (fields["status"], fields.get("reason")) == ("parked", "failed"):
             fields["reason"] = "error"
+        if (fields["status"], fields.get("reason")) == ("waiting", "event"):
+            fields["reason"] = "message"
     if kind is records.LimitRecord:
         limit, function = split_count_key(fields["count"])
         if not limit:  # A `RetryAfter` held a whole function. The count now belongs to none of its calls.

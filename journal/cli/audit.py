@@ -20,13 +20,14 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from journal import Journal, JournalError, LogEntry
+from journal import Journal, JournalError
 from journal._codec.keys import key_text
 from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
 from journal._support.redaction import error_text
 from journal.cli import common
 from journal.cli.progress import progress
 from journal.cli.worker import AppName, import_app
+from journal.values import LogEntry
 
 EVENTS: Final = {
     "operation": "operation_committed",

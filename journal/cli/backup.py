@@ -9,11 +9,11 @@ from typing import Annotated, Any
 import typer
 
 import journal
-from journal import Cursor
 from journal._runtime import locations
 from journal.admin import UnconfirmedRestore
 from journal.cli import actions, common, postgres
 from journal.cli.progress import progress
+from journal.values import Cursor
 
 
 def backup(

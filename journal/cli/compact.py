@@ -7,9 +7,10 @@ from typing import Annotated
 
 import typer
 
-from journal import InvalidCompactionError, Journal
+from journal import Journal
 from journal.cli import common
 from journal.cli.progress import progress
+from journal.errors import InvalidCompactionError
 
 
 def compact(

@@ -11,9 +11,11 @@ from typing import Annotated
 
 import typer
 
-from journal import EffectPrunedError, EffectRecord, Key
+from journal import Key
 from journal.admin import Admin, Duplicate, EffectDetail
 from journal.cli import actions, common
+from journal.errors import EffectPrunedError
+from journal.values import EffectRecord
 
 EffectName = Annotated[
     str | None,
@@ -104,7 +106,7 @@ def print_duplicates(found: list[Duplicate]) -> None:
             *_names(each.effect),
             common.format_time(each.at),
             each.position,
-            common.format_json(each.proof),
+            common.format_json(each.result),
             common.format_json(each.effect.record.proof) or f"({each.effect.record.phase})",
         )
         for each in found

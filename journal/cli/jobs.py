@@ -10,12 +10,13 @@ from typing import Annotated, Any, Literal, cast
 import typer
 from msgspec.structs import replace
 
-from journal import EffectPrunedError, JobInfo, JobNotFoundError
 from journal._codec.text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
 from journal.cli.effects import effects_of_job, find_key
 from journal.cli.progress import progress
+from journal.errors import EffectPrunedError, JobNotFoundError
+from journal.values import JobInfo
 
 JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
 OptionalJobId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The job's ID.", show_default=False)]
@@ -289,10 +290,10 @@ def _apply(
 def deliver(
     path: common.JournalPath,
     job_id: JobId,
-    name: Annotated[str, typer.Argument(metavar="EVENT", help="The name that the job passes to `wait_for`.")],
-    value: Annotated[str, typer.Argument(metavar="[JSON]", help="The event's value.")] = "null",
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name that the job passes to `wait_for`.")],
+    value: Annotated[str, typer.Argument(metavar="[JSON]", help="The message's value.")] = "null",
     *,
-    event_id: Annotated[
+    message_id: Annotated[
         str | None, typer.Option("--id", metavar="ID", help="Identifies the value. Values with different IDs queue up.")
     ] = None,
     reason: actions.Reason,
@@ -317,12 +318,12 @@ def deliver(
                 parsed,
                 actor=actor,
                 reason=reason,
-                event_id=event_id,
+                message_id=message_id,
                 expected_position=position,
             )
         _report(admin, job, None if applied else "a different value, the timeout or the job's end came first", as_json)
-        if job.reason == "event" and job.wait != name:
-            common.warn(f"the event {name!r} was stored, but the job is waiting for {job.wait!r}")
+        if job.reason == "message" and job.wait != name:
+            common.warn(f"the message {name!r} was stored, but the job is waiting for {job.wait!r}")
 
 
 def pause(

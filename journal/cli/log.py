@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from journal import LogEntry
 from journal._support import processes
 from journal.cli import common
+from journal.values import LogEntry
 
 
 def log(

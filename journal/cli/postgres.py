@@ -11,9 +11,10 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from journal import Journal, OutboxEntry
+from journal import Journal
 from journal._runtime.handle import is_postgres_url
 from journal.cli import common
+from journal.values import OutboxEntry
 
 _Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL URL.")]
 _EntryIds = Annotated[

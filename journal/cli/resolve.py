@@ -16,7 +16,7 @@ from journal.cli.effects import EffectName, effects_of_job, find_key, print_effe
 
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
 
-_REFUSALS: Final = (journal.EffectConflictError, journal.EffectInFlightError)
+_REFUSALS: Final = (journal.errors.EffectConflictError, journal.errors.EffectInFlightError)
 _MEANINGS: Final = {
     journal.Accepted: "it happened",
     journal.NotPerformed: "it did not happen and may run again",

@@ -11,12 +11,13 @@ from typing import Annotated, Any
 import typer
 from msgspec.structs import asdict
 
-from journal import EffectPrunedError, LogEntry
 from journal._codec.text import format_call
 from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
 from journal.cli.effects import APP_WORDS, EffectName, effects_of_job, find_key
 from journal.cli.jobs import HandlerName, explain_expiry, print_jobs
+from journal.errors import EffectPrunedError
+from journal.values import LogEntry
 
 KeyArgument = Annotated[
     str,
@@ -132,10 +133,10 @@ def _describe_job(detail: JobDetail) -> Iterator[str]:
     if detail.children:
         yield f"children: {', '.join(f'{count:,} {status}' for status, count in detail.children.items())}"
     awaited = [f"job {each.handler}/{each.id}" for each in detail.awaited_jobs]
-    awaited += [f"event {name}" for name in detail.awaited_events]
+    awaited += [f"message {name}" for name in detail.awaited_messages]
     if awaited:
         yield f"waits for: {', '.join(awaited)}"
-    for name, event_id in detail.unread_events:
+    for name, event_id in detail.unread_messages:
         yield f"unread message: {name} {event_id or ''}".rstrip()
     for title, call in (("recorded call", detail.missing_call), ("new call", detail.new_call)):
         if call is not None:

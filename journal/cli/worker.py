@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from journal import App, Finding
+from journal import App
 from journal._core.reports.failures import mask_varying
 from journal.app.worker.process import stop_signals
 from journal.cli.common import (
@@ -23,6 +23,7 @@ from journal.cli.common import (
     print_report,
 )
 from journal.cli.progress import progress
+from journal.values import Finding
 
 AppName = Annotated[str, typer.Argument(metavar="MODULE:APP", help="The App, such as `shop.tasks:app`.")]
 

@@ -12,8 +12,9 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Any, Final
 
-from journal import App, JobInfo
+from journal import App
 from journal._runtime.logs import check_logger, structured
+from journal.values import JobInfo
 
 try:
     from opentelemetry import context, metrics, trace

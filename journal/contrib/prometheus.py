@@ -12,9 +12,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from journal import AsyncJournal, Journal, JournalClosedError, Stats
+from journal import AsyncJournal, Journal
 from journal._runtime.logs import structured
 from journal.admin import Admin, Status
+from journal.errors import JournalClosedError
+from journal.values import Stats
 
 try:
     from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric

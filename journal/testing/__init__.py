@@ -1,21 +1,21 @@
 """Tools for testing code that uses a journal.
 
 `fast_forward` runs jobs without waiting for their sleeps and retries. `crash_points` kills your service at many points,
-restarts it, and reports duplicated and lost effects. `FakeRecipient` plays the provider in such tests.
+restarts it, and reports duplicated and lost effects. `FakeProvider` plays the provider in such tests.
 `fake_attempt` runs the body of an effect without a journal.
 """
 
 from journal.testing.attempts import fake_attempt
 from journal.testing.clock import ManualClock, fast_forward
 from journal.testing.crashes import after_crash, crash_points
-from journal.testing.recipient import FakeRecipient, Recipient
+from journal.testing.provider import FakeProvider, Provider
 from journal.testing.report import CrashReport, Violation
 
 __all__ = [
     "CrashReport",
-    "FakeRecipient",
+    "FakeProvider",
     "ManualClock",
-    "Recipient",
+    "Provider",
     "Violation",
     "after_crash",
     "crash_points",

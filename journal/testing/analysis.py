@@ -15,11 +15,11 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import JobInfo
 from journal.testing.report import Violation
+from journal.values import JobInfo
 
 UNSETTLED_PHASES: Final = ("intent", "failed")
-_QUERIED: Final = "`reconcile` queried a recipient that had the delivery"
+_QUERIED: Final = "`reconcile` queried a provider that had the delivery"
 
 
 class State(msgspec.Struct, frozen=True):
@@ -32,8 +32,8 @@ class State(msgspec.Struct, frozen=True):
         progress: A value that changes whenever the service makes progress, such as by retrying an effect.
         stops: The effects at which `recover` stopped during the latest start.
         errors: Why each interrupted or failed effect did not finish.
-        lookups: The number of `FakeRecipient` lookups for each effect since its delivery.
-        faulted: The effects that met an error from `FakeRecipient.fail_next`.
+        lookups: The number of `FakeProvider` lookups for each effect since its delivery.
+        faulted: The effects that met an error from `FakeProvider.fail_next`.
         delayed: A job that still waits for a retry, a grace period or a limit.
     """
 
@@ -121,7 +121,7 @@ def crash_violations(
     """Yield `(category, Violation)` for each problem that one crash caused, such as a duplicated effect.
 
     It compares the state right after the crash (`crashed`) and after all restarts (`recovered`) with two runs that had
-    no crash. `baseline` is a run with the errors from `FakeRecipient.fail_next`, and `ideal` is one without them.
+    no crash. `baseline` is a run with the errors from `FakeProvider.fail_next`, and `ideal` is one without them.
     `point` and `number` identify the crash.
     """
     # An effect that is also uncertain in the baseline cannot explain a difference from the baseline.

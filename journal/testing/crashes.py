@@ -12,7 +12,7 @@ import msgspec
 from journal.testing import trials
 from journal.testing.analysis import State, baseline_violations, crash_violations
 from journal.testing.injector import Trace
-from journal.testing.recipient import FakeRecipient, Recipient
+from journal.testing.provider import FakeProvider, Provider
 from journal.testing.report import CATEGORIES, CrashReport
 from recovery.retry import Duration, to_seconds
 
@@ -21,7 +21,7 @@ _STABLE_KEYS: Final = "use the same operation IDs and effect keys at every start
 
 def crash_points(
     scenario: Callable[[str], object],
-    *recipients: Recipient,
+    *providers: Provider,
     points_max: int = 1_000,
     timeout: Duration = 60.0,
     key_of: Callable[[Any], Any] | None = None,
@@ -29,10 +29,10 @@ def crash_points(
     """Test crash recovery: kill your service at many points, restart it, and report duplicated and lost effects.
 
     Write `crash_points(scenario, bank).check()`. `scenario` is a function that runs your service once, and `bank` is a
-    `FakeRecipient` that its effects call in place of the real provider. `check()` fails the test if there are problems.
+    `FakeProvider` that its effects call in place of the real provider. `check()` fails the test if there are problems.
 
     The service is killed at each line of your code, and before and after each commit, effect, lookup and request to a
-    `FakeRecipient`. Each of these crash points is tested separately, with a new journal and reset counts.
+    `FakeProvider`. Each of these crash points is tested separately, with a new journal and reset counts.
 
     The scenario runs in a forked process and is killed with SIGKILL.
 
@@ -40,7 +40,7 @@ def crash_points(
         scenario: A plain or `async def` function that takes a path. It must open a journal there, for example with
             `app.override(path)`, submit its work, run it and return. It must use the same IDs and effect keys every
             time.
-        *recipients: The fake providers, such as `FakeRecipient` objects, that count how often each effect happened.
+        *providers: The fake providers, such as `FakeProvider` objects, that count how often each effect happened.
         points_max: The maximum number of crashes to test. If there are more crash points, lines outside your effects
             are skipped first.
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
@@ -56,7 +56,7 @@ def crash_points(
     """
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a positive integer; got {points_max!r}")
-    runner = trials.Runner(scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of)
+    runner = trials.Runner(scenario, providers, to_seconds(timeout, "timeout", allow_zero=False), key_of)
     baseline, first_start, crashes = _run_baseline(runner)
     ideal = _run_ideal(runner, baseline)
     violations = list(baseline_violations(ideal=ideal, baseline=baseline))
@@ -84,19 +84,19 @@ def crash_points(
 
 @contextlib.contextmanager
 def after_crash(
-    scenario: Callable[[str], object], *recipients: Recipient, number: int, timeout: Duration = 60.0
+    scenario: Callable[[str], object], *providers: Provider, number: int, timeout: Duration = 60.0
 ) -> Iterator[str]:
     """Reproduce one crash that the crash test `crash_points` reported, so that you can debug the recovery.
 
     Write `with after_crash(scenario, bank, number=7) as path:`. `path` is the journal as that crash left it. Inside the
     block, call `scenario(path)` to run the recovery in the current process, for example under a debugger.
 
-    An error that the scenario schedules with `FakeRecipient.fail_next` is raised again in the recovery. If the order of
+    An error that the scenario schedules with `FakeProvider.fail_next` is raised again in the recovery. If the order of
     threads or tasks varies, the same number may identify a different crash.
 
     Args:
         scenario: The function that runs your service, as passed to `crash_points`.
-        *recipients: The fake providers that were passed to `crash_points`.
+        *providers: The fake providers that were passed to `crash_points`.
         number: The crash to reproduce, from `Violation.number`.
         timeout: The time limit, in seconds or as a `timedelta`, for one execution of the scenario.
 
@@ -110,7 +110,7 @@ def after_crash(
     if type(number) is not int:
         raise TypeError(f"number must be an integer from Violation.number; got {number!r}")
     runner = trials.Runner(
-        scenario, recipients, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key
+        scenario, providers, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key
     )
     _, _, crashes = _run_baseline(runner)
     if not 1 <= number <= len(crashes):
@@ -170,13 +170,13 @@ def _run_ideal(runner: trials.Runner, baseline: State) -> State:
 
 
 def _check_deliveries(runner: trials.Runner, baseline: State) -> None:
-    """Raise `RuntimeError` if the run without a crash leaves a recipient unused or delivers a key twice."""
-    for number, recipient in enumerate(runner.recipients, 1):
-        deliveries, fake = recipient.deliveries(), trials.fake_state(recipient)
+    """Raise `RuntimeError` if the run without a crash leaves a provider unused or delivers a key twice."""
+    for number, provider in enumerate(runner.providers, 1):
+        deliveries, fake = provider.deliveries(), trials.fake_state(provider)
         if not any(deliveries.values()) and not (fake and fake.faulted_keys()):
             errors = "".join(f"\n{key!r}: {error}" for key, error in baseline.errors.items())
             raise RuntimeError(
-                f"recipient {number} counted no deliveries without a crash; check that the scenario calls it and that "
+                f"provider {number} counted no deliveries without a crash; check that the scenario calls it and that "
                 f"it stores its counts outside the scenario's process{errors}"
             )
         for key, count in deliveries.items():
@@ -201,17 +201,17 @@ def _check_key_mapping(runner: trials.Runner, state: State) -> None:
         raise RuntimeError(f"{problem}, and no effect matches {_sample(unknown)}; use the same keys or pass `key_of`")
     deduplicated = {
         runner.effect_key(key)
-        for recipient in runner.recipients
-        if isinstance(recipient, FakeRecipient)
-        for key in Counter(recipient.requests()) - Counter(recipient.deliveries())
+        for provider in runner.providers
+        if isinstance(provider, FakeProvider)
+        for key in Counter(provider.requests()) - Counter(provider.deliveries())
     }
     if reused := deduplicated - state.faulted:
         raise RuntimeError(f"{problem}, and {_sample(reused)} was deduplicated; send each effect with its own key")
-    users = Counter(key for recipient in runner.recipients for key, count in recipient.deliveries().items() if count)
+    users = Counter(key for provider in runner.providers for key, count in provider.deliveries().items() if count)
     if shared := [key for key, count in users.items() if count > 1]:
         raise RuntimeError(
-            f"{problem}, and several recipients use the key {_sample(shared)}; "
-            "prefix the keys of one recipient and pass `key_of`"
+            f"{problem}, and several providers use the key {_sample(shared)}; "
+            "prefix the keys of one provider and pass `key_of`"
         )
 
 

@@ -16,7 +16,7 @@ import pytest
 if TYPE_CHECKING:
     from journal import App, Journal
     from journal.testing.clock import ManualClock
-    from journal.testing.recipient import FakeRecipient
+    from journal.testing.provider import FakeProvider
 
 
 @pytest.fixture
@@ -33,11 +33,11 @@ def memory_journal() -> Iterator[Journal]:
 
 
 @pytest.fixture
-def fake_recipient() -> FakeRecipient:
-    """Provide a `FakeRecipient`: a fake provider that counts how often each effect was performed."""
-    from journal.testing.recipient import FakeRecipient
+def fake_provider() -> FakeProvider:
+    """Provide a `FakeProvider`: a fake provider that counts how often each effect was performed."""
+    from journal.testing.provider import FakeProvider
 
-    return FakeRecipient()
+    return FakeProvider()
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ CATEGORIES: Final = ("duplicated", "lost", "unsettled", "uncertain", "overlooked
 _SHOWN_MAX: Final = 5
 """Violations shown per category. One bug often causes the same violation at many crash points."""
 _HINTS: Final = {
-    "duplicated": "Call the recipient only inside `run`. Raise NotPerformed only if the request was not performed and "
-    "can no longer arrive. Send alerts about crashes to a recipient that is not passed to crash_points.",
-    "lost": "Return from `run` only after the recipient has confirmed the request, and call `recover` at startup. "
-    "Send notices about failures to a recipient that is not passed to crash_points.",
+    "duplicated": "Call the provider only inside `run`. Raise NotPerformed only if the request was not performed and "
+    "can no longer arrive. Send alerts about crashes to a provider that is not passed to crash_points.",
+    "lost": "Return from `run` only after the provider has confirmed the request, and call `recover` at startup. "
+    "Send notices about failures to a provider that is not passed to crash_points.",
     "unsettled": "Retry unfinished effects at every startup, and check for errors in `run` and `reconcile`. "
     "Use `on_unresolved` to let `recover` pass permanent failures.",
     "overlooked": "Check that `reconcile` looks up the key that `run` sends, and reads every page of a listing.",
@@ -69,7 +69,7 @@ class CrashReport(msgspec.Struct, frozen=True):
             listed if it never reaches the provider and does not stop `recover`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
-            `reconcile` lookup asked a `FakeRecipient` and still missed the effect, `Violation.reason` is set.
+            `reconcile` lookup asked a `FakeProvider` and still missed the effect, `Violation.reason` is set.
         unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.
         skipped: The number of crashes that were not tested, because of `points_max` or because the service did not
             reach that point again.
@@ -110,7 +110,7 @@ class CrashReport(msgspec.Struct, frozen=True):
 
         Raises:
             AssertionError: If an effect was duplicated, lost, or left unfinished after all restarts. Also if a
-                `reconcile` lookup missed an effect that a `FakeRecipient` had performed.
+                `reconcile` lookup missed an effect that a `FakeProvider` had performed.
         """
         lines = []
         # Violations that need no crash come first, because they may cause the others.

@@ -27,7 +27,7 @@ from journal.testing.injector import CrashInjector, Trace
 from journal.testing.instrumentation import reconciled_key, watch_steps
 from journal.testing.memory import TRIAL_DIRECTORY, temporary_directory
 from journal.testing.processes import ProcessResult, Write, format_error, run_in_child
-from journal.testing.recipient import FakeRecipient, Recipient, RecipientState
+from journal.testing.provider import FakeProvider, Provider, ProviderState
 
 RESTARTS_MAX: Final = 10
 """A service may need several restarts, for example if it limits the work done at each start."""
@@ -46,9 +46,9 @@ class CodeCrash(msgspec.Struct, frozen=True):
 
 
 class RequestCrash(msgspec.Struct, frozen=True):
-    """Tells `Runner` to kill the service under test just before or after a `FakeRecipient` delivers a request."""
+    """Tells `Runner` to kill the service under test just before or after a `FakeProvider` delivers a request."""
 
-    recipient: RecipientState
+    provider: ProviderState
     request: int
     is_done: bool
     is_critical: bool = True
@@ -64,7 +64,7 @@ class Runner(msgspec.Struct, frozen=True):
     """
 
     scenario: Scenario
-    recipients: Sequence[Recipient]
+    providers: Sequence[Provider]
     timeout: float
     key_of: Callable[[Any], Any] | None
     faults_enabled: bool = True
@@ -74,28 +74,28 @@ class Runner(msgspec.Struct, frozen=True):
             raise NotImplementedError("crash tests need `os.fork`, which Windows lacks; run them on Linux or macOS")
         if not callable(self.scenario):
             raise TypeError(f"scenario must be a function that takes a path; got {self.scenario!r}")
-        if not self.recipients:
-            raise TypeError("at least one recipient is required; pass the recipients that the scenario calls")
-        for recipient in self.recipients:
-            if not isinstance(recipient, Recipient):
-                raise TypeError(f"a recipient must have the methods deliveries() and clear(); got {recipient!r}")
+        if not self.providers:
+            raise TypeError("at least one provider is required; pass the providers that the scenario calls")
+        for provider in self.providers:
+            if not isinstance(provider, Provider):
+                raise TypeError(f"a provider must have the methods deliveries() and clear(); got {provider!r}")
         if self.key_of is not None and not callable(self.key_of):
-            raise TypeError(f"key_of must be a function that takes a recipient's key; got {self.key_of!r}")
+            raise TypeError(f"key_of must be a function that takes a provider's key; got {self.key_of!r}")
 
     @property
-    def fakes(self) -> list[RecipientState]:
-        """The database of each `FakeRecipient` in the test."""
-        return [state for state in map(fake_state, self.recipients) if state]
+    def fakes(self) -> list[ProviderState]:
+        """The database of each `FakeProvider` in the test."""
+        return [state for state in map(fake_state, self.providers) if state]
 
-    def effect_key(self, recipient_key: Any) -> Any:
-        """Return the key of the effect that a fake provider knows as `recipient_key`, by applying `key_of`."""
-        return self.key_of(recipient_key) if self.key_of else recipient_key
+    def effect_key(self, provider_key: Any) -> Any:
+        """Return the key of the effect that a fake provider knows as `provider_key`, by applying `key_of`."""
+        return self.key_of(provider_key) if self.key_of else provider_key
 
     @contextlib.contextmanager
     def trial(self) -> Iterator[str]:
         """Prepare to test one crash: reset the fake providers, and provide a temporary path for a new journal."""
-        for recipient in self.recipients:
-            recipient.clear()
+        for provider in self.providers:
+            provider.clear()
         try:
             with temporary_directory() as directory:
                 yield os.fspath(directory / "journal")
@@ -153,13 +153,13 @@ class Runner(msgspec.Struct, frozen=True):
         """Return what the journal has recorded and the fake providers have received, without requests in transit."""
         deliveries: dict[Any, list[int]] = {}
         lookups: Counter[Any] = Counter()
-        for recipient in self.recipients:
-            if fake := fake_state(recipient):
+        for provider in self.providers:
+            if fake := fake_state(provider):
                 rows = list(fake.counts(self.effect_key))
             else:
-                rows = [(key, count, 0) for key, count in recipient.deliveries().items() if count]
-            for recipient_key, count, lookup_count in rows:
-                key = self.effect_key(recipient_key)
+                rows = [(key, count, 0) for key, count in provider.deliveries().items() if count]
+            for provider_key, count, lookup_count in rows:
+                key = self.effect_key(provider_key)
                 deliveries.setdefault(key, []).append(count)
                 lookups[key] += lookup_count
         records, progress, delayed = _read_journal(path)
@@ -182,13 +182,13 @@ class Runner(msgspec.Struct, frozen=True):
 
     def _child_main(self, path: str, crash: Crash | None, write: Write) -> None:
         os.environ[TRIAL_DIRECTORY] = str(Path(path).parent)
-        RecipientState.faults_enabled = self.faults_enabled
+        ProviderState.faults_enabled = self.faults_enabled
         logging.getLogger("journal").setLevel(logging.CRITICAL)  # warnings about unfinished effects are expected
         for fake in self.fakes:
             fake.clear_reconciling()
         watch_steps(self._track_reconcile)
         if isinstance(crash, RequestCrash):
-            crash.recipient.schedule_crash(crash.request, is_done=crash.is_done)
+            crash.provider.schedule_crash(crash.request, is_done=crash.is_done)
         injector = CrashInjector(crash.point if isinstance(crash, CodeCrash) else None, write)
         injector.start()
         exit_error = _call(self.scenario, path)
@@ -201,9 +201,9 @@ class Runner(msgspec.Struct, frozen=True):
                 fake.set_reconciling(key, is_active=when == "before")
 
 
-def fake_state(recipient: Recipient) -> RecipientState | None:
-    """Return the database behind a `FakeRecipient`, or `None` for any other fake provider."""
-    return recipient._state if isinstance(recipient, FakeRecipient) else None  # noqa: SLF001 - private to this package
+def fake_state(provider: Provider) -> ProviderState | None:
+    """Return the database behind a `FakeProvider`, or `None` for any other fake provider."""
+    return provider._state if isinstance(provider, FakeProvider) else None  # noqa: SLF001 - private to this package
 
 
 def _call(scenario: Scenario, path: str) -> str:
@@ -223,7 +223,7 @@ def _describe_crash(result: ProcessResult, crash: Crash | None) -> str:
     """Describe the injected crash, or return an empty string if the process ended for another reason."""
     if result.status != processes.GROUP_KILL_STATUS or result.timed_out:
         return ""
-    if isinstance(crash, RequestCrash) and len(keys := crash.recipient.requested_keys()) >= crash.request:
+    if isinstance(crash, RequestCrash) and len(keys := crash.provider.requested_keys()) >= crash.request:
         return f"request {keys[crash.request - 1]!r} {'delivered' if crash.is_done else 'in transit'}"
     return result.output
 
@@ -239,9 +239,12 @@ def _describe_failure(result: ProcessResult, timeout: float) -> str:
     return f"terminated with status {result.status}; it must return or call `sys.exit`"
 
 
-def _read_journal(path: str) -> tuple[list[journal.EffectRecord], object, journal.JobInfo | None]:
+def _read_journal(path: str) -> tuple[list[journal.values.EffectRecord], object, journal.values.JobInfo | None]:
     """Return the effect records, `State.progress` and `State.delayed`. The progress is `None` without a journal."""
-    with contextlib.suppress(FileNotFoundError, journal.UnsupportedFormatError), journal.open(path, readonly=True) as j:
+    with (
+        contextlib.suppress(FileNotFoundError, journal.errors.UnsupportedFormatError),
+        journal.open(path, readonly=True) as j,
+    ):
         records = list(j.effects())
         attempts = sum(record.attempts for record in records)
         progress = (attempts, j.stats().operations, [saved.cursor for saved in j.cursors()])

@@ -111,7 +111,7 @@ def resolve(sent: Submitted) -> str:
         )
     try:
         sent.admin.resolve(key, **outcome, **sent.by, expected_position=sent.position)
-    except journal.EffectConflictError as error:
+    except journal.errors.EffectConflictError as error:
         _require(not error.record or error.record.position == sent.position)
         raise
     return build_url("/effect", {"key": sent.query["key"], "done": action})

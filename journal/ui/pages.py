@@ -94,7 +94,7 @@ def effect(admin: Admin, query: Fields, status: Status) -> Values:
     for action in ("accepted", "resend", "not-performed", "uncertain"):
         try:
             admin.check_resolve(key, **outcome_of(action), expected_position=detail.record.position)
-        except (journal.EffectConflictError, journal.EffectInFlightError) as error:
+        except (journal.errors.EffectConflictError, journal.errors.EffectInFlightError) as error:
             refusals[action] = str(error)
     duplicates = admin.duplicates() if status.duplicates else []
     return {
@@ -168,5 +168,5 @@ def _search_effects(admin: Admin, query: Fields, text: str, *, has_attention: bo
     return list({each.record.key: each for each in found}.values())
 
 
-def _details(admin: Admin, records: Iterator[journal.EffectRecord]) -> list[EffectDetail]:
+def _details(admin: Admin, records: Iterator[journal.values.EffectRecord]) -> list[EffectDetail]:
     return [detail for record in records if (detail := admin.effect(record.key))]

@@ -375,7 +375,7 @@ class JobInfo(msgspec.Struct, _Response, frozen=True):
             A waiting job's reason names what it waits for:
 
             - `sleep`: the end of an `app.sleep`.
-            - `event`: a message from `Job.deliver`.
+            - `message`: a message from `Job.deliver`.
             - `job`: another job.
             - `delay`: the end of the `delay` with which it was submitted.
             - `limit`: room under a limit from `App.limit`, or the end of a `RetryAfter` delay.

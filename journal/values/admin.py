@@ -201,14 +201,14 @@ class Duplicate(msgspec.Struct, _Response, frozen=True):
         effect: The effect, with its recorded outcome.
         attempt: The number of the attempt that reported its success late.
         at: When that attempt ended, in nanoseconds since the Unix epoch.
-        proof: The result that it reported, such as the ID of a second charge.
+        result: The result that it reported, such as the ID of a second charge.
         position: Identifies this entry. Pass it to `Admin.acknowledge` as `expected_position`.
     """
 
     effect: EffectDetail
     attempt: int
     at: int
-    proof: Any
+    result: Any
     position: int
 
 
@@ -224,8 +224,8 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         tracebacks: The failed attempts of the handler and of its calls, oldest first.
         children: How many of the jobs that it submitted have each status, such as `{"completed": 3}`.
         awaited_jobs: Up to 20 unfinished jobs that it waits for, in a wait or because of `ordered_by`.
-        awaited_events: The names under which it waits for a value from `Job.deliver`.
-        unread_events: The name and ID of each delivered value that a wait rejected, or that was unread when the job
+        awaited_messages: The names under which it waits for a value from `Job.deliver`.
+        unread_messages: The name and ID of each delivered value that a wait rejected, or that was unread when the job
             finished. The values are in `timeline`.
         missing_call: If a replay took another path, the earlier call that the replay skipped. Otherwise `None`.
         new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
@@ -241,8 +241,8 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
     tracebacks: list[Traceback]
     children: dict[str, int]
     awaited_jobs: list[JobInfo]
-    awaited_events: list[str]
-    unread_events: list[tuple[str, str | None]]
+    awaited_messages: list[str]
+    unread_messages: list[tuple[str, str | None]]
     missing_call: Call | None
     new_call: Call | None
     changed_arguments: list[str]

@@ -241,8 +241,8 @@ def test_schedule_is_run_and_cancelled_with_its_children(collector: Collector, c
 
 def test_values_with_different_ids_queue_up(collector: Collector, command: Command) -> None:
     collector.submit("a")
-    for event_id, value, status in (("1", 1, 0), ("2", 2, 0), ("1", 3, 1)):
-        command(f"deliver a card {value} --id {event_id} --reason test", status)
+    for message_id, value, status in (("1", 1, 0), ("2", 2, 0), ("1", 3, 1)):
+        command(f"deliver a card {value} --id {message_id} --reason test", status)
     command("cancel a --reason test")
     assert "unread message: card 2" in command("show a").stdout
 
@@ -250,7 +250,7 @@ def test_values_with_different_ids_queue_up(collector: Collector, command: Comma
 def test_known_duplicate_is_listed_until_it_is_acknowledged(collector: Collector, command: Command) -> None:
     key = shlex.quote(json.dumps(collector.duplicate("a")))
     assert '"ch-late"' in command("status", 1).stdout
-    assert json.loads(command("effects --duplicates --json", 1).stdout)["proof"] == "ch-late"
+    assert json.loads(command("effects --duplicates --json", 1).stdout)["result"] == "ch-late"
 
     command("effects acknowledge a --name charge --reason refunded")
 

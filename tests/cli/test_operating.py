@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from journal import Accepted, App, EffectConflictError
+from journal import Accepted, App
 from journal.admin import Admin
 from journal.cli.app import app
+from journal.errors import EffectConflictError
 from tests.support.cli import LogFile, run, run_json
 from tests.support.mailer import BY, Mailer
 

@@ -12,7 +12,7 @@ from journal import Journal
 from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import Clock
 
 # The variants that these lists exclude run nightly.
@@ -189,18 +189,18 @@ def j(open_journal: Callable[..., Journal]) -> Journal:
 
 
 @pytest.fixture
-def recipient(tmp_path: Path) -> FileRecipient:
-    return FileRecipient(tmp_path / "recipient.jsonl")
+def provider(tmp_path: Path) -> FileProvider:
+    return FileProvider(tmp_path / "provider.jsonl")
 
 
 @pytest.fixture
-def start_peer(path: Path, recipient: FileRecipient) -> Iterator[Callable[..., Peer]]:
-    """Return a function that starts another process with the same journal and recipient."""
+def start_peer(path: Path, provider: FileProvider) -> Iterator[Callable[..., Peer]]:
+    """Return a function that starts another process with the same journal and provider."""
     peers: list[Peer] = []
 
     def start(scenario: str, **arguments: Any) -> Peer:
         directory = arguments.pop("directory", path)
-        peer = Peer(scenario, directory, recipient=str(recipient.path), **arguments)
+        peer = Peer(scenario, directory, provider=str(provider.path), **arguments)
         peers.append(peer)
         return peer
 

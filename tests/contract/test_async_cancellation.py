@@ -9,19 +9,11 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    AsyncJournal,
-    Committed,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Intent,
-    JournalClosedError,
-    Uncertain,
-)
+from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Uncertain
+from journal.errors import EffectInFlightError, JournalClosedError
 from tests.support.journals import wait_for_waiters
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import Boom, Clock, unused
 from tests.support.tasks import AsyncBlockingStub, run_async
 from tests.support.threads import BackgroundCall
@@ -273,7 +265,7 @@ def test_task_can_run_effect_after_catching_cancellation(path: Path) -> None:
 
 @pytest.mark.slow
 def test_cancelled_wait_for_other_process_never_reconciles(
-    path: Path, start_peer: Callable[..., Peer], recipient: FileRecipient
+    path: Path, start_peer: Callable[..., Peer], provider: FileProvider
 ) -> None:
     peer = start_peer("call", key="k", run=["running", "listen"])
     peer.expect("opened")

@@ -11,14 +11,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    AsyncJournal,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    JournalClosedError,
-    JournalLockedError,
-)
+from journal import Accepted, AsyncJournal, EffectUnresolvedError
+from journal.errors import EffectInFlightError, JournalClosedError, JournalUsageError
 from tests.support.stubs import unused
 from tests.support.tasks import AsyncBlockingStub, ObservedCoroutine, run_async
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
@@ -76,9 +70,9 @@ def test_open_errors_are_raised_on_await(path: Path) -> None:
         with pytest.raises(ValueError, match="wait_timeout"):
             await journal.open_async(path, wait_timeout=-1)
         async with journal.open_async(path) as a:
-            with pytest.raises(JournalLockedError):
+            with pytest.raises(JournalUsageError):
                 await journal.open_async(path)
-            with pytest.raises(JournalLockedError):
+            with pytest.raises(JournalUsageError):
                 journal.open(path)
             assert repr(a) == f"<AsyncJournal {str(path)!r}>"
         assert repr(a) == f"<AsyncJournal {str(path)!r} (closed)>"

@@ -8,16 +8,8 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    Accepted,
-    EffectConflictError,
-    EffectFailedError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Journal,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, Uncertain
+from journal.errors import EffectConflictError, EffectInFlightError
 from tests.support.journals import accept, leave_open, phases, wait_for_waiters
 from tests.support.peer import Peer
 from tests.support.stubs import Boom, Stub, unused

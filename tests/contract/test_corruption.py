@@ -12,15 +12,8 @@ import msgspec
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    CorruptRecordError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-    JournalError,
-    UnsupportedFormatError,
-)
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalError
+from journal.errors import CorruptRecordError, UnsupportedFormatError
 from tests.support.journals import accept, data_file, leave_open
 from tests.support.peer import Peer
 from tests.support.platforms import changes_open_files
@@ -473,7 +466,7 @@ def test_corrupt_effect_blocks_compaction_unless_overridden(open_journal: Open, 
     corrupt(path, "ERROR-MARKER-0123456789")
     j = open_journal()
 
-    with pytest.raises(journal.InvalidCompactionError) as caught:
+    with pytest.raises(journal.errors.InvalidCompactionError) as caught:
         j.compact("s", 1)
 
     assert caught.value.key == key

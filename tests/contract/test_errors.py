@@ -21,18 +21,18 @@ from tests.support.threads import BackgroundCall, BlockingStub
 
 def test_errors_derive_from_journal_error() -> None:
     assert issubclass(JournalError, Exception)
-    assert [name for name in ERROR_SUBCLASSES if not issubclass(getattr(journal, name), JournalError)] == []
+    assert [name for name in ERROR_SUBCLASSES if not issubclass(getattr(journal.errors, name), JournalError)] == []
 
 
 def test_errors_do_not_derive_from_each_other() -> None:
-    classes = [getattr(journal, name) for name in ERROR_SUBCLASSES]
+    classes = [getattr(journal.errors, name) for name in ERROR_SUBCLASSES]
 
     assert [(a, b) for a in classes for b in classes if a is not b and issubclass(a, b)] == []
 
 
 def test_not_performed_is_not_a_journal_error() -> None:
     assert issubclass(NotPerformed, Exception)
-    assert not issubclass(NotPerformed, tuple(getattr(journal, name) for name in ERROR_SUBCLASSES))
+    assert not issubclass(NotPerformed, tuple(getattr(journal.errors, name) for name in ERROR_SUBCLASSES))
     assert "why" in str(NotPerformed("why"))
 
 
@@ -155,7 +155,7 @@ def test_error_has_its_values_as_attributes(j: Journal, name: str) -> None:
 
     error = raised(j, name)
 
-    assert type(error) is getattr(journal, type_name)
+    assert type(error) is getattr(journal.errors, type_name)
     assert {field: getattr(error, field) for field in attributes} == attributes
     assert {field: type(getattr(error, field)) for field in attributes} == {
         field: type(value) for field, value in attributes.items()
@@ -191,7 +191,7 @@ def test_error_survives_pickling(j: Journal, name: str) -> None:
 
 @pytest.mark.lmdb
 def test_locked_error_names_the_path(j: Journal, path: Path) -> None:
-    with pytest.raises(journal.JournalLockedError) as caught:
+    with pytest.raises(journal.errors.JournalUsageError) as caught:
         journal.open(path)
 
     for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
@@ -209,7 +209,7 @@ def test_unsupported_format_error_names_the_path(path: Path) -> None:
     path.mkdir()
     (path / "notes.txt").write_text("something else")
 
-    with pytest.raises(journal.UnsupportedFormatError) as caught:
+    with pytest.raises(journal.errors.UnsupportedFormatError) as caught:
         journal.open(path)
 
     for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
@@ -225,7 +225,7 @@ def test_in_flight_error_names_the_other_process(
     peer = start_peer("call", key="k", run=["running", "listen"])
     peer.expect("opened")
     peer.expect("running")
-    with pytest.raises(journal.EffectInFlightError) as caught:
+    with pytest.raises(journal.errors.EffectInFlightError) as caught:
         accept(j, "k")
 
     again = pickle.loads(pickle.dumps(caught.value))
@@ -256,7 +256,7 @@ def test_failed_error_gives_the_reason(j: Journal) -> None:
 def test_conflict_error_does_not_show_the_proof_or_request(j: Journal) -> None:
     accept(j, "k", "SECRET", request="SECRET 1")
 
-    with pytest.raises(journal.EffectConflictError) as caught:
+    with pytest.raises(journal.errors.EffectConflictError) as caught:
         accept(j, "k", request="SECRET 2")
 
     assert "SECRET" not in f"{caught.value} {caught.value!r}"
@@ -266,7 +266,7 @@ def test_rejected_value_is_not_quoted(open_journal: Callable[..., Journal], capl
     declared: Any = Literal["paid"]
     j = open_journal(operation=declared)
 
-    with pytest.raises(journal.InvalidOperationError) as append:
+    with pytest.raises(journal.errors.InvalidOperationError) as append:
         j.append("s", "SECRET", op_id="1")
     with pytest.raises(journal.EffectUnresolvedError) as effect:
         j.effect("k", run=lambda: "SECRET", returns=declared)

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectUnresolvedError, Journal, JournalFullError
+from journal import Accepted, EffectUnresolvedError, Journal
+from journal.errors import JournalFullError
 from tests.support.journals import accept, leave_open
 from tests.support.peer import Peer
 from tests.support.stubs import Stub, unused

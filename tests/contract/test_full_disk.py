@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, JournalFullError
+from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal
 from journal._storage.lmdb.reserve import OUTCOME_BYTES
+from journal.errors import JournalFullError
 from tests.support.journals import accept, leave_open
 from tests.support.platforms import needs_rlimit
 from tests.support.stubs import Stub, unused

@@ -49,7 +49,7 @@ def test_append_interrupted_at_any_line_is_atomic(
             try:
                 with interrupt, contextlib.suppress(error):
                     j.append("orders", 1, op_id=op_id)
-            except journal.InvalidOperationError:
+            except journal.errors.InvalidOperationError:
                 # An `Exception` that arrives around a hook or an encoder cannot be distinguished from their own.
                 assert issubclass(error, Exception)
                 assert module in (hooks, payloads)

@@ -16,17 +16,8 @@ import pytest
 
 import journal
 import recovery
-from journal import (
-    Accepted,
-    EffectFailedError,
-    Intent,
-    Journal,
-    JournalClosedError,
-    JournalError,
-    JournalLockedError,
-    NotPerformed,
-    UnsupportedFormatError,
-)
+from journal import Accepted, EffectFailedError, Intent, Journal, JournalError, NotPerformed
+from journal.errors import JournalClosedError, JournalUsageError, UnsupportedFormatError
 from tests.support.journals import accept, leave_open
 from tests.support.names import ERROR_SUBCLASSES
 from tests.support.peer import Peer
@@ -122,7 +113,7 @@ def test_second_open_in_one_process_is_rejected(j: Journal, path: Path, spelling
     if spelling == "link":
         path.with_name("link").symlink_to(path)
 
-    with pytest.raises(JournalLockedError) as caught:
+    with pytest.raises(JournalUsageError) as caught:
         journal.open(SPELLINGS[spelling](path))
 
     assert path.samefile(caught.value.path)
@@ -131,7 +122,7 @@ def test_second_open_in_one_process_is_rejected(j: Journal, path: Path, spelling
 
 @pytest.mark.lmdb
 def test_second_open_is_rejected_even_if_readonly(j: Journal, path: Path) -> None:
-    with pytest.raises(JournalLockedError):
+    with pytest.raises(JournalUsageError):
         journal.open(path, readonly=True)
 
 
@@ -307,7 +298,7 @@ def test_relative_path_is_resolved_at_open(
 
     assert j.append("s", 2, op_id="2").position == 2
     assert accept(j, "k") == Accepted("proof", "run")
-    with pytest.raises(JournalLockedError):
+    with pytest.raises(JournalUsageError):
         journal.open(tmp_path / "journal")
     j.close()
     assert list((tmp_path / "elsewhere").iterdir()) == []
@@ -320,7 +311,7 @@ def test_only_one_concurrent_open_succeeds(open_journal: Callable[..., Journal],
     def work() -> Journal | None:
         try:
             return journal.open(path)
-        except JournalLockedError:
+        except JournalUsageError:
             return None
 
     handles = [handle for handle in (call.result() for call in start_together(8, work)) if handle is not None]

@@ -9,7 +9,7 @@ import pytest
 from journal import Accepted, Journal
 from tests.support.journals import Key, phases
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import wait_until
 
@@ -35,7 +35,7 @@ KEY: Key = ("mail", 7)
 
 
 @pytest.mark.parametrize("method", ["effect", "run_effect", "step"])
-def test_eight_processes_share_one_run(j: Journal, start_peer: Start, recipient: FileRecipient, method: str) -> None:
+def test_eight_processes_share_one_run(j: Journal, start_peer: Start, provider: FileProvider, method: str) -> None:
     """A step has no intent and may run more than once, but all callers get the same result."""
     peers = start_all(start_peer, key=KEY, method=method, run=["deliver"], reconcile=["find"])
     release_all(peers)
@@ -43,36 +43,36 @@ def test_eight_processes_share_one_run(j: Journal, start_peer: Start, recipient:
 
     assert {answer["proof"] for answer in answers} == {answers[0]["proof"]}
     if method != "step":
-        assert recipient.deliveries(KEY) == [answers[0]["proof"]]
+        assert provider.deliveries(KEY) == [answers[0]["proof"]]
         assert phases(j, KEY) == ["intent", "accepted"]
-    assert recipient.lookups(KEY) == []
+    assert provider.lookups(KEY) == []
     for peer in peers:
         peer.finish()
 
 
 def test_owner_killed_after_delivery_causes_no_second_run(
-    j: Journal, start_peer: Start, recipient: FileRecipient
+    j: Journal, start_peer: Start, provider: FileProvider
 ) -> None:
     peers = start_all(start_peer, key=KEY, run=["deliver", "running", "listen"], reconcile=["find"])
     release_all(peers)
-    owner = first_to_run(peers, recipient)
+    owner = first_to_run(peers, provider)
     owner.expect("running")
     owner.kill()
     answers = [peer.expect("accepted") for peer in peers if peer is not owner]
 
     assert {(answer["proof"], answer["via"]) for answer in answers} == {(owner.pid, "reconcile")}
-    assert recipient.deliveries(KEY) == [owner.pid]
+    assert provider.deliveries(KEY) == [owner.pid]
     assert phases(j, KEY) == ["intent", "accepted"]
-    assert recipient.lookups(KEY)
+    assert provider.lookups(KEY)
 
 
-def first_to_run(peers: list[Peer], recipient: FileRecipient) -> Peer:
-    wait_until(lambda: bool(recipient.deliveries(KEY)))
-    return next(peer for peer in peers if peer.pid == recipient.deliveries(KEY)[0])
+def first_to_run(peers: list[Peer], provider: FileProvider) -> Peer:
+    wait_until(lambda: bool(provider.deliveries(KEY)))
+    return next(peer for peer in peers if peer.pid == provider.deliveries(KEY)[0])
 
 
 def test_one_process_retries_after_owner_dies_without_delivering(
-    j: Journal, start_peer: Start, recipient: FileRecipient
+    j: Journal, start_peer: Start, provider: FileProvider
 ) -> None:
     owner = start_peer("call", key=KEY, run=["running", "listen"])
     owner.expect("opened")
@@ -82,13 +82,13 @@ def test_one_process_retries_after_owner_dies_without_delivering(
     owner.kill()
     answers = [peer.expect("accepted") for peer in peers]
 
-    (runner,) = recipient.deliveries(KEY)
+    (runner,) = provider.deliveries(KEY)
     assert {(answer["proof"], answer["via"]) for answer in answers} == {(runner, "run")}
     assert phases(j, KEY) == ["intent", "failed", "intent", "accepted"]
 
 
 def test_all_processes_get_uncertain_if_reconcile_finds_nothing(
-    j: Journal, start_peer: Start, recipient: FileRecipient
+    j: Journal, start_peer: Start, provider: FileProvider
 ) -> None:
     owner = start_peer("call", key=KEY, run=["running", "listen"])
     owner.expect("opened")
@@ -99,12 +99,12 @@ def test_all_processes_get_uncertain_if_reconcile_finds_nothing(
     for peer in peers:
         peer.expect("uncertain")
 
-    assert recipient.deliveries(KEY) == []
+    assert provider.deliveries(KEY) == []
     assert phases(j, KEY) == ["intent", "uncertain"]
 
 
 def test_one_process_retries_idempotent_effect_of_killed_owner(
-    j: Journal, start_peer: Start, recipient: FileRecipient
+    j: Journal, start_peer: Start, provider: FileProvider
 ) -> None:
     owner = start_peer("call", method="run_effect", key=KEY, run=["deliver", "running", "listen"])
     owner.expect("opened")
@@ -114,21 +114,21 @@ def test_one_process_retries_idempotent_effect_of_killed_owner(
     owner.kill()
     answers = [peer.expect("accepted") for peer in peers]
 
-    deliveries = recipient.deliveries(KEY)
+    deliveries = provider.deliveries(KEY)
     assert len(deliveries) == 2
     assert {answer["proof"] for answer in answers} == {deliveries[1]}
     assert phases(j, KEY) == ["intent", "intent", "accepted"]
 
 
-def test_successive_crashes_deliver_once(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_successive_crashes_deliver_once(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     peers = start_all(start_peer, key=KEY, run=["deliver", "die"], reconcile=["die"])
     release_all(peers)
     for peer in peers:
         peer.wait_until_dead()
 
-    assert len(recipient.deliveries(KEY)) == 1
-    outcome = j.effect(KEY, run=unused(), reconcile=lambda _: recipient.find(KEY))
-    assert outcome == Accepted(recipient.deliveries(KEY)[0], "reconcile")
+    assert len(provider.deliveries(KEY)) == 1
+    outcome = j.effect(KEY, run=unused(), reconcile=lambda _: provider.find(KEY))
+    assert outcome == Accepted(provider.deliveries(KEY)[0], "reconcile")
 
 
 def test_eight_processes_appending_leave_no_gap(j: Journal, start_peer: Start) -> None:

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, Intent, Journal, JournalReadonlyError, Uncertain
+from journal import Accepted, Intent, Journal, Uncertain
+from journal.errors import JournalUsageError
 from tests.support.journals import accept, data_file, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 
 
@@ -55,7 +56,7 @@ def test_write_is_rejected(reader: Journal, name: str) -> None:
     called = unused()
     head = reader.head()
 
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         WRITES[name](reader, called)
 
     assert called.count == 0
@@ -104,7 +105,7 @@ def test_reads_do_not_modify_data_file(reader: Journal, path: Path) -> None:
 @pytest.mark.lmdb
 @pytest.mark.parametrize("options", [{}, {"create": False}], ids=repr)
 def test_missing_journal_is_not_created(path: Path, options: dict[str, Any]) -> None:
-    with pytest.raises((FileNotFoundError, JournalReadonlyError)):
+    with pytest.raises((FileNotFoundError, JournalUsageError)):
         journal.open(path, readonly=True, **options)
 
     assert not path.exists()
@@ -125,7 +126,7 @@ def test_reader_sees_what_another_process_writes(reader: Journal, start_peer: Ca
 
 @pytest.mark.slow
 def test_reader_in_other_process_sees_commits(
-    j: Journal, start_peer: Callable[..., Peer], recipient: FileRecipient
+    j: Journal, start_peer: Callable[..., Peer], provider: FileProvider
 ) -> None:
     j.append("s", 1, op_id="1")
     accept(j, "k", "m-1")

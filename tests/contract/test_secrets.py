@@ -10,7 +10,8 @@ import pytest
 from pydantic import SecretBytes, SecretStr
 
 import journal
-from journal import App, EffectConflictError, Found, InvalidOperationError, Reducer
+from journal import App, Found, Reducer
+from journal.errors import EffectConflictError, InvalidOperationError
 
 PASSWORD = "correct horse"
 

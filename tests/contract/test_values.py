@@ -16,17 +16,9 @@ import msgspec
 import pydantic
 import pytest
 
-from journal import (
-    Accepted,
-    Cursor,
-    EffectConflictError,
-    EffectUnresolvedError,
-    Found,
-    IdentityConflictError,
-    InvalidOperationError,
-    Journal,
-    Reducer,
-)
+from journal import Accepted, EffectUnresolvedError, Found, IdentityConflictError, Journal, Reducer
+from journal.errors import EffectConflictError, InvalidOperationError
+from journal.values import Cursor
 from tests.support.journals import accept, leave_open, nested, phases
 from tests.support.peer import Peer
 from tests.support.stubs import Stub, unused

@@ -34,7 +34,7 @@ async def main():
     async with journal.open_async("j") as a:
         try:
             await anext(a.read(after=999))
-        except journal.InvalidCursorError:
+        except journal.errors.InvalidCursorError:
             print("rejected")
 
 asyncio.run(main())

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import App, AsyncJournal, EffectUnresolvedError, JournalUnavailableError
+from journal import App, AsyncJournal, EffectUnresolvedError
+from journal.errors import JournalUnavailableError
 from tests.support.threads import TIMEOUT_SECONDS, wait_for
 
 CALLS = 1_000

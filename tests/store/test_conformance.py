@@ -368,5 +368,5 @@ def test_closed_store_rejects_reads(store: Store) -> None:
     store.close()
     store.close()
 
-    with pytest.raises(journal.JournalClosedError):
+    with pytest.raises(journal.errors.JournalClosedError):
         store.head()

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, CorruptRecordError, UnsupportedFormatError
+from journal import Accepted
 from journal._format.records import LimitRecord
 from journal._runtime.handle import is_postgres_url
 from journal._runtime.locations import migrate, move
@@ -18,6 +18,7 @@ from journal._storage.conversion import read_record
 from journal._storage.lmdb.format import HEADER_KEY, log_key, with_checksum
 from journal._store import CURSORS, Pending, Write, encode
 from journal.admin import Admin
+from journal.errors import CorruptRecordError, UnsupportedFormatError
 from journal.testing import ManualClock
 from tests.support.cli import run, run_json
 from tests.support.golden import DATA, REDUCER, REQUEST, TUPLE_KEY
@@ -193,7 +194,7 @@ def test_low_level_journal_is_migrated_or_restored(tmp_path: Path, method: str) 
         assert j.effect(TUPLE_KEY, run=unused(), request=REQUEST) == Accepted({"id": "m-1"}, "run")
         assert j.append("compacted", {"b": 2, "a": 1}, op_id="1").repeated
         assert [(each.epoch, each.operation) for each in j.read("reset-é")] == [(2, "new")]
-        with pytest.raises(journal.EffectPrunedError):
+        with pytest.raises(journal.errors.EffectPrunedError):
             j.record("pruned")
 
 

@@ -19,8 +19,9 @@ import psutil
 import uvicorn
 from stripe import Charge  # noqa: F401 - preloaded for the workers
 
-from journal import App, JobInfo, Journal
+from journal import App, Journal
 from journal.admin import Admin
+from journal.values import JobInfo
 
 EVENTS = ("charge-received", "mail-started", "mail-stored")
 TIMEOUT_SECONDS = 120

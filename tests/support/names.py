@@ -14,10 +14,8 @@ ERROR_SUBCLASSES = [
     "EffectInFlightError",
     "CorruptRecordError",
     "JournalFullError",
-    "JournalLockedError",
+    "JournalUsageError",
     "JournalClosedError",
-    "JournalForkedError",
-    "JournalReadonlyError",
     "JournalBusyError",
     "UnsupportedFormatError",
 ]

@@ -16,9 +16,10 @@ from typing import Any
 import msgspec
 
 import journal
-from journal import Accepted, EffectPrunedError, JournalError, JournalForkedError, NotPerformed, Uncertain
+from journal import Accepted, JournalError, NotPerformed, Uncertain
+from journal.errors import EffectPrunedError, JournalClosedError
 from tests.support.journals import Key, nested, sum_reducer
-from tests.support.recipient import FileRecipient, to_key
+from tests.support.provider import FileProvider, to_key
 
 
 def report(event: str, **fields: Any) -> None:
@@ -35,10 +36,10 @@ def die() -> None:
     os.kill(os.getpid(), getattr(signal, "SIGKILL", 1))
 
 
-def perform(action: str, key: Key, recipient: FileRecipient, path: Path) -> None:
+def perform(action: str, key: Key, provider: FileProvider, path: Path) -> None:
     """Perform one scripted action of a `run`, `reconcile` or step function."""
     if action == "deliver":
-        recipient.deliver(key)
+        provider.deliver(key)
     elif action == "listen":
         run_commands(path)
     elif action == "fork":
@@ -83,7 +84,7 @@ def fork_idle_child() -> None:
 def call(
     path: str,
     *,
-    recipient: str,
+    provider: str,
     key: Any,
     method: str = "effect",
     run: list[str],
@@ -96,21 +97,21 @@ def call(
     now: int | None = None,
 ) -> None:
     """Call `effect`, `run_effect` or `step` once. The proof is the PID of the process that ran it."""
-    directory, fake_recipient, effect_key = Path(path), FileRecipient(Path(recipient)), to_key(key)
+    directory, fake_provider, effect_key = Path(path), FileProvider(Path(provider)), to_key(key)
     settings = dict(options or {})
     if now is not None:
         settings["clock"] = lambda: now
 
     def work() -> int:
         for action in run:
-            perform(action, effect_key, fake_recipient, directory)
+            perform(action, effect_key, fake_provider, directory)
         return os.getpid()
 
     def look_up(_: Any) -> int | None:
         for action in reconcile or []:
             if action not in ("find", "prove"):
-                perform(action, effect_key, fake_recipient, directory)
-        found = fake_recipient.find(effect_key)
+                perform(action, effect_key, fake_provider, directory)
+        found = fake_provider.find(effect_key)
         if found is None and "prove" in (reconcile or []):
             raise NotPerformed("no record")
         return found
@@ -145,7 +146,7 @@ def call(
 def append(
     path: str,
     *,
-    recipient: str,
+    provider: str,
     stream: str,
     op_ids: list[str],
     expected: int | None = None,
@@ -170,7 +171,7 @@ def append(
         read_command()
 
 
-def append_with_state(path: str, *, recipient: str, version: int, snapshot_every: int) -> None:
+def append_with_state(path: str, *, provider: str, version: int, snapshot_every: int) -> None:
     """Append each number received, using a subtracting reducer, and report the state."""
     reducer = journal.Reducer(lambda: 0, lambda state, entry: state - entry["n"], int, snapshot_every, version)
     with journal.open(path, state=reducer) as j:
@@ -179,7 +180,7 @@ def append_with_state(path: str, *, recipient: str, version: int, snapshot_every
             report("loaded", state=j.load("s").state)
 
 
-def tally(path: str, *, recipient: str, fields: list[str], snapshot_every: int) -> None:
+def tally(path: str, *, provider: str, fields: list[str], snapshot_every: int) -> None:
     """Append each number received, or compact on "compact", and report the state."""
     reducer = sum_reducer(*fields, snapshot_every=snapshot_every, upgrade=lambda old: {f: old[f] for f in fields})
     with journal.open(path, state=reducer) as j:
@@ -194,7 +195,7 @@ def tally(path: str, *, recipient: str, fields: list[str], snapshot_every: int) 
                 report("raised", error=type(error).__name__, message=str(error))
 
 
-def flood(path: str, *, recipient: str) -> None:
+def flood(path: str, *, provider: str) -> None:
     """Append until killed."""
     with journal.open(path) as j:
         report("opened")
@@ -204,7 +205,7 @@ def flood(path: str, *, recipient: str) -> None:
             j.append("flood", count, op_id=str(count))
 
 
-def look(path: str, *, recipient: str, options: dict[str, Any] | None = None) -> None:
+def look(path: str, *, provider: str, options: dict[str, Any] | None = None) -> None:
     """Report the contents of the journal, or the error from opening it."""
     try:
         with journal.open(path, **(options or {})) as j:
@@ -215,7 +216,7 @@ def look(path: str, *, recipient: str, options: dict[str, Any] | None = None) ->
         report("raised", error=type(error).__name__, message=str(error))
 
 
-def write(path: str, *, recipient: str) -> None:
+def write(path: str, *, provider: str) -> None:
     """Append each command received and save a cursor with the same name."""
     with journal.open(path) as j:
         report("opened")
@@ -229,7 +230,7 @@ def _exit_status(child: int) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
 
-def fork_use(path: str, *, recipient: str) -> None:
+def fork_use(path: str, *, provider: str) -> None:
     """Call each method of an inherited handle in a forked child and report the exit status."""
     j = journal.open(path)
     j.append("s", 1, op_id="before")
@@ -267,7 +268,7 @@ def fork_use(path: str, *, recipient: str) -> None:
         if child == 0:
             try:
                 method()
-            except JournalForkedError as error:
+            except JournalClosedError as error:
                 assert str(error)
                 sys.exit(3)  # Normal interpreter shutdown must not affect the parent.
             sys.exit(4)
@@ -277,7 +278,7 @@ def fork_use(path: str, *, recipient: str) -> None:
     j.close()
 
 
-def fork_open(path: str, *, recipient: str) -> None:
+def fork_open(path: str, *, provider: str) -> None:
     """Fork with an open journal, then reopen it and append in the child."""
     j = journal.open(path)
     j.append("s", "before", op_id="before")
@@ -292,7 +293,7 @@ def fork_open(path: str, *, recipient: str) -> None:
     j.close()
 
 
-def fork_busy(path: str, *, recipient: str) -> None:
+def fork_busy(path: str, *, provider: str) -> None:
     """Fork repeatedly while a thread appends. Each child reopens the journal and appends."""
     j = journal.open(path)
     stop = threading.Event()
@@ -326,7 +327,7 @@ def fork_busy(path: str, *, recipient: str) -> None:
     j.close()
 
 
-def close_before_the_child(path: str, *, recipient: str) -> None:
+def close_before_the_child(path: str, *, provider: str) -> None:
     """Fork with an open journal and close it while the child is still alive."""
     j = journal.open(path)
     child = os.fork()
@@ -339,7 +340,7 @@ def close_before_the_child(path: str, *, recipient: str) -> None:
     assert _exit_status(child) == 0
 
 
-def hold(path: str, *, recipient: str, readonly: bool) -> None:
+def hold(path: str, *, provider: str, readonly: bool) -> None:
     """Keep the journal open until a command is received."""
     with journal.open(path, readonly=readonly):
         report("opened")
@@ -348,7 +349,7 @@ def hold(path: str, *, recipient: str, readonly: bool) -> None:
     read_command()
 
 
-def fork_and_replace(path: str, *, recipient: str) -> None:
+def fork_and_replace(path: str, *, provider: str) -> None:
     """Fork repeatedly while a thread replaces the data file. Each child reopens the journal and appends."""
     j = journal.open(path)
     for index in range(50):
@@ -358,7 +359,7 @@ def fork_and_replace(path: str, *, recipient: str) -> None:
     def replace(index: int) -> None:
         try:
             (j.vacuum if index % 2 else j.rebuild)()
-        except journal.JournalBusyError as error:  # the child has it open
+        except journal.errors.JournalBusyError as error:  # the child has it open
             rejected.append(error)
 
     statuses = []
@@ -382,7 +383,7 @@ def fork_and_replace(path: str, *, recipient: str) -> None:
     j.close()
 
 
-def grow(path: str, *, recipient: str) -> None:
+def grow(path: str, *, provider: str) -> None:
     """Append 40 operations of 1 MiB each."""
     with journal.open(path) as j:
         for index in range(40):
@@ -390,7 +391,7 @@ def grow(path: str, *, recipient: str) -> None:
         report("grown", head=j.head())
 
 
-def contend(path: str, *, recipient: str, method: str) -> None:
+def contend(path: str, *, provider: str, method: str) -> None:
     """Commit from 16 threads with the shortest possible thread switch interval."""
     sys.setswitchinterval(1e-6)
     with journal.open(path) as j:
@@ -410,7 +411,7 @@ def contend(path: str, *, recipient: str, method: str) -> None:
         report("ended", head=j.head())
 
 
-def clear_and_rerun(path: str, *, recipient: str, key: Any) -> None:
+def clear_and_rerun(path: str, *, provider: str, key: Any) -> None:
     """Clear an effect and run it again, with this PID as proof."""
     effect_key = to_key(key)
     with journal.open(path) as j:
@@ -420,7 +421,7 @@ def clear_and_rerun(path: str, *, recipient: str, key: Any) -> None:
         report("accepted", proof=outcome.proof, via=outcome.via)
 
 
-def prune(path: str, *, recipient: str, name: str, count: int) -> None:
+def prune(path: str, *, provider: str, name: str, count: int) -> None:
     """Run effects on shared keys while pruning, and report how many ran or were skipped."""
     with journal.open(path) as j:
         report("opened")
@@ -442,7 +443,7 @@ def prune(path: str, *, recipient: str, name: str, count: int) -> None:
         read_command()
 
 
-def try_values(path: str, *, recipient: str) -> None:
+def try_values(path: str, *, provider: str) -> None:
     """Pass a deeply nested value to each method and report the errors."""
     deep = nested(100_000)
     with journal.open(path) as j:
@@ -463,14 +464,14 @@ def try_values(path: str, *, recipient: str) -> None:
                 report("returned", method=name)
 
 
-def wait_for_ever(path: str, *, recipient: str) -> None:
+def wait_for_ever(path: str, *, provider: str) -> None:
     with journal.open(path):
         report("opened")
         while read_command():
             time.sleep(0)
 
 
-def compact(path: str, *, recipient: str, stream: str, through: int) -> None:
+def compact(path: str, *, provider: str, stream: str, through: int) -> None:
     with journal.open(path) as j:
         report("compacted", floor=j.compact(stream, through))
 

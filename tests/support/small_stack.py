@@ -59,7 +59,7 @@ def deep_values(depth: int) -> list[tuple[Any, Any]]:
 
 def assert_rejected(annotation: Any, value: Any) -> None:
     with journal.open(":memory:", operation=annotation) as j:
-        with pytest.raises(journal.InvalidOperationError, match="nested deeper"):
+        with pytest.raises(journal.errors.InvalidOperationError, match="nested deeper"):
             j.append("s", value, op_id="1")
         with pytest.raises(TypeError, match="nested deeper"):
             j.run_effect("request", lambda: 1, request=value)
@@ -69,7 +69,7 @@ def assert_rejected(annotation: Any, value: Any) -> None:
 
 def check_raw_json_and_the_limit() -> None:
     with journal.open(":memory:") as j:
-        with pytest.raises(journal.InvalidOperationError, match="nested deeper"):
+        with pytest.raises(journal.errors.InvalidOperationError, match="nested deeper"):
             j.append("s", msgspec.Raw(b"[" * 900 + b"]" * 900), op_id="1")
         deepest = nest(lambda inner: {"a": inner}, 128)
         j.append("s", deepest, op_id="1")

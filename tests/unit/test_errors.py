@@ -44,13 +44,10 @@ MESSAGES = [
     (errors.CorruptRecordError(None, "why", stream="s"), "record of stream 's' is corrupt"),
     (errors.CorruptRecordError(None, "why", stream="s", advice="reset it"), "stream 's': why; reset it"),
     (errors.JournalFullError("j", "why"), "is full: why"),
-    (errors.JournalLockedError("j", 7), "already open"),
     (errors.JournalClosedError("postgresql://u:SECRET@db/app"), "postgresql://u:***@db/app"),
-    (errors.JournalForkedError("j", 7), "process 7 before a fork"),
-    (errors.JournalReadonlyError("j"), "without readonly=True"),
+    (errors.JournalUsageError("j"), "without readonly=True"),
     (errors.JournalBusyError("j", 7), "writer lock is held by process 7"),
     (errors.UnsupportedFormatError("j", 2, 3), "format 3, found format 2"),
-    (errors.UnsupportedFilesystemError("j", "nfs"), "(nfs)"),
     (errors.CommitFailedError("j", "why"), "why; check the disk"),
 ]
 

@@ -41,7 +41,7 @@ from journal.errors import (
     EffectConflictError,
     EffectInFlightError,
     EffectPrunedError,
-    JournalReadonlyError,
+    JournalUsageError,
     NotPerformed,
 )
 from journal.values import Accepted, Restored, Uncertain
@@ -58,7 +58,7 @@ def resolve(
     """Record an operator's decision about an effect's outcome. See `Journal.resolve`."""
     plan = _planner(ctx, key, outcome, expected_position, check_reason(reason), resend=resend)
     if not ctx.store.owner:
-        raise JournalReadonlyError(ctx.store.location)
+        raise JournalUsageError(ctx.store.location)
     while True:
         decision = yield from plan()
         if isinstance((yield decision), Receipt):

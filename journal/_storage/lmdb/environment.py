@@ -28,7 +28,7 @@ from journal.errors import (
     JournalBusyError,
     JournalClosedError,
     JournalFullError,
-    JournalLockedError,
+    JournalUsageError,
 )
 
 T = TypeVar("T")
@@ -289,7 +289,7 @@ class SharedEnvironment(Environment):
         self._lock_path = os.path.join(directory, paths.LMDB_LOCK_FILE)
         identity = paths.identity_of(self.path)
         if any(other.identity == identity and other is not self for other in fork.environments):
-            raise JournalLockedError(directory, os.getpid())
+            raise JournalUsageError(directory, "is already open in this process; share that handle or close it first")
         if not descriptors:
             self._open_lock_files()
         if paths.DATA_FILE in descriptors:

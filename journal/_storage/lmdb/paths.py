@@ -18,7 +18,7 @@ import lmdb
 
 from journal._format.records import FORMAT_VERSION
 from journal._support import files, system
-from journal.errors import JournalFullError, UnsupportedFilesystemError, UnsupportedFormatError
+from journal.errors import JournalFullError, JournalUsageError, UnsupportedFormatError
 
 DATA_FILE: Final = "data.mdb"
 LMDB_LOCK_FILE: Final = "lock.mdb"
@@ -137,10 +137,11 @@ def list_directory(directory: str) -> set[str]:
 
 
 def check_filesystem(directory: str) -> None:
-    """Raise `UnsupportedFilesystemError` for a network file system."""
+    """Raise `JournalUsageError` for a network file system."""
     mount = files.mount_of(directory)
     if mount.is_network:
-        raise UnsupportedFilesystemError(directory, mount.kind)
+        reason = f"is on a network file system ({mount.kind}), where file locks are unreliable; move it to a local disk"
+        raise JournalUsageError(directory, reason)
 
 
 def open_lock_file(directory: str, name: str) -> int:

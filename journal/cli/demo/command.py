@@ -117,7 +117,7 @@ def _print_results(results: dict[str, Result]) -> None:
     columns = [Column(name, justify="right") for name in _COLUMNS]
     table = Table("service", "provider", *columns, box=box.SIMPLE, show_edge=False, padding=(0, 1, 0, 0))
     for service, result in results.items():
-        for kind, counts in result.recipients.items():
+        for kind, counts in result.providers.items():
             cells = [(getattr(counts, name), style) for name, style in _COLUMNS.items()]
             table.add_row(service, kind, *(f"[{style}]{count}" if count else "0" for count, style in cells))
         table.add_section()
@@ -125,7 +125,7 @@ def _print_results(results: dict[str, Result]) -> None:
     if result.violations:
         verdict = f"[bold red]FAIL[/]: with the journal, {', '.join(result.violations)}."
     else:
-        uncertain = sum(counts.uncertain for counts in result.recipients.values())
+        uncertain = sum(counts.uncertain for counts in result.providers.values())
         verdict = f"[bold green]PASS[/]: with the journal, 0 duplicated, 0 lost and {uncertain} uncertain after {result.kills} kills."
     console = Console(highlight=False)
     console.print(table)

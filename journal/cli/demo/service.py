@@ -14,13 +14,13 @@ import msgspec
 
 from journal import App, Handler, NotPerformed, Retry, current_attempt
 from journal.cli.demo.deliveries import Delivery
-from journal.cli.demo.recipient import Client, Kind, Request
+from journal.cli.demo.provider import Client, Kind, Request
 
 SERVICES = ("journal", "mark-after", "mark-before")
 
 
 def declare_handler(app: App, client: Client, retry: Retry) -> Handler[Delivery, None, None]:
-    """Declare one effect for each kind of recipient, and the handler that calls them."""
+    """Declare one effect for each kind of provider, and the handler that calls them."""
 
     def call(action: str, delivery_id: str) -> str:
         receipt = client.call(action, Request(delivery_id, current_attempt().attempt))

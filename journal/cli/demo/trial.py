@@ -1,4 +1,4 @@
-"""Sends deliveries to a service, kills and restarts it, and counts the effects that the recipient performed."""
+"""Sends deliveries to a service, kills and restarts it, and counts the effects that the provider performed."""
 
 import contextlib
 import os
@@ -16,7 +16,7 @@ import msgspec
 import journal
 from journal._support import processes
 from journal.cli.demo.deliveries import Delivery
-from journal.cli.demo.recipient import Kind, Recipient, serve
+from journal.cli.demo.provider import Kind, Provider, serve
 
 STALL_SECONDS_MAX = 120.0
 """How long a service may produce no output. This exceeds all of the service's own timeouts."""
@@ -28,7 +28,7 @@ class ServiceError(Exception):
 
 
 class Counts(msgspec.Struct, frozen=True):
-    """The effects of one service at one kind of recipient.
+    """The effects of one service at one kind of provider.
 
     `received` counts effects that happened at least once, and `duplicated` counts the repeats. An effect is `lost` if it
     did not happen and is not flagged as `uncertain`. `reconciled` and `retried` count effects that the journal recovered.
@@ -47,12 +47,12 @@ class Result(msgspec.Struct, frozen=True):
     """The outcome for one service. `violations` describes each check that failed."""
 
     kills: int
-    recipients: dict[Kind, Counts]
+    providers: dict[Kind, Counts]
     violations: list[str]
 
 
 class Trial:
-    """Runs one service against its own recipient. Other threads may read the public attributes and call `stop`."""
+    """Runs one service against its own provider. Other threads may read the public attributes and call `stop`."""
 
     def __init__(
         self,
@@ -82,13 +82,13 @@ class Trial:
     def run(self) -> Result:
         """Restart the service until it has handled every delivery. Raise `ServiceError` if it exits unexpectedly."""
         self._directory.mkdir()
-        with contextlib.closing(Recipient(self._directory / "recipient.sqlite")) as recipient:
-            with serve(recipient, self._seed) as port:
+        with contextlib.closing(Provider(self._directory / "provider.sqlite")) as provider:
+            with serve(provider, self._seed) as port:
                 for kill in self._schedule:
                     self._run_process(port, kill)
                     self.kills += 1
                 self._run_process(port, None)
-            return self._evaluate(recipient.counts())
+            return self._evaluate(provider.counts())
 
     def stop(self) -> None:
         """Kill the service and prevent it from restarting."""
@@ -151,13 +151,13 @@ class Trial:
                 problems["missing or extra operations"] = abs(len(list(j.read())) - len(ids))
                 problems["unfinished effects"] = len(j.unfinished())
                 problems["problems found by verify"] = len(list(j.verify()))
-        recipients = {}
+        providers = {}
         for kind in Kind:
             sent = {key for key in ids if Kind.for_delivery(key) is kind}
             received = sent & performed.keys()
             effects = {key: records[key] for key in sent if key in records}
             uncertain = {key for key, record in effects.items() if record.phase == "uncertain"}
-            counts = recipients[kind] = Counts(
+            counts = providers[kind] = Counts(
                 sent=len(sent),
                 received=len(received),
                 duplicated=sum(performed[key] - 1 for key in received),
@@ -166,11 +166,11 @@ class Trial:
                 reconciled=sum((record.phase, record.via) == ("accepted", "reconcile") for record in effects.values()),
                 retried=sum(record.attempts > 1 for record in effects.values()),
             )
-            problems[f"duplicated at the {kind} recipient"] = counts.duplicated
-            problems[f"lost at the {kind} recipient"] = counts.lost
+            problems[f"duplicated at the {kind} provider"] = counts.duplicated
+            problems[f"lost at the {kind} provider"] = counts.lost
             if kind is not Kind.QUERYABLE:
-                problems[f"uncertain at the {kind} recipient"] = counts.uncertain
-        return Result(self.kills, recipients, [f"{count} {problem}" for problem, count in problems.items() if count])
+                problems[f"uncertain at the {kind} provider"] = counts.uncertain
+        return Result(self.kills, providers, [f"{count} {problem}" for problem, count in problems.items() if count])
 
 
 def run_trials(trials: Sequence[Trial], on_progress: Callable[[Trial], None]) -> dict[str, Result]:

@@ -14,7 +14,8 @@ from datetime import datetime, timedelta
 from typing import Any, TypeVar
 from uuid import UUID
 
-from journal import App, Handler, Job, JobNotFoundError
+from journal import App, Handler, Job
+from journal.errors import JobNotFoundError
 
 try:
     from asgiref.sync import SyncToAsync

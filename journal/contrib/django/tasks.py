@@ -17,12 +17,14 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from journal import Handler, JobInfo, JobNotFoundError, JournalError, NotPerformed
+from journal import Handler, JournalError, NotPerformed
 from journal._support.marks import mark_reported
 from journal._support.redaction import traceback_text
 from journal.admin import Admin, JobDetail
 from journal.app.decorators import allow_large_result, without_secrets
 from journal.contrib.django import get_app, submit
+from journal.errors import JobNotFoundError
+from journal.values import JobInfo
 
 try:
     from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, signals

@@ -13,8 +13,8 @@ from typing import Any, Final
 from pydantic_ai import RunContext, UserError
 from pydantic_core import to_json
 
-from journal import JobInfo
 from journal._support.marks import mark_misuse
+from journal.values import JobInfo
 
 Key = tuple[str | int, ...]
 

@@ -19,8 +19,9 @@ from pydantic import ValidationError
 from pydantic_ai import FunctionToolset, ModelRetry
 from pydantic_ai.exceptions import RunTimedOut, ToolFailed
 
-from journal import EffectEvent, NotPerformed
+from journal import NotPerformed
 from journal._support.imports import is_instance
+from journal.values import EffectEvent
 
 _REFUSALS: Final = (-32601, -32602)
 """The JSON-RPC codes for an unknown method and for invalid parameters. Any other error may follow the tool's action."""

@@ -6,17 +6,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    App,
-    EffectConflictError,
-    EffectUnresolvedError,
-    JobConflictError,
-    JobNotFoundError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, App, EffectUnresolvedError, NotPerformed, Uncertain
 from journal.admin import Admin
+from journal.errors import EffectConflictError, JobConflictError, JobNotFoundError
 from tests.support.apps import Crash, Service, by_order
 from tests.support.journals import leave_failed, leave_open, leave_uncertain
 from tests.support.mailer import BY, Mailer

@@ -1,4 +1,4 @@
-"""Comparing the journal with the recipient's own records."""
+"""Comparing the journal with the provider's own records."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ HOUR = timedelta(hours=1)
 
 
 class Bank:
-    """An app that pays, and its recipient. An order says what goes wrong, as in "dropped-1"."""
+    """An app that pays, and its provider. An order says what goes wrong, as in "dropped-1"."""
 
     def __init__(self, location: Any, **options: Any) -> None:
         self.clock = ManualClock()
@@ -117,7 +117,7 @@ def test_attempts_within_grace_of_a_bound_are_ignored(bank: Bank) -> None:
 
 def test_effects_outside_the_period_are_neither_missing_nor_unknown(bank: Bank) -> None:
     bank.run("good-1", "dropped-1", then=7_200)
-    bank.records = [(bank.now(), key, order) for _, key, order in bank.records]  # The recipient was slow.
+    bank.records = [(bank.now(), key, order) for _, key, order in bank.records]  # The provider was slow.
     bank.clock.advance(600)
     bank.run("good-2")
 
@@ -171,7 +171,7 @@ def test_audit_function_may_be_async(bank: Bank, on_own_loop: bool) -> None:
         for key, order in bank.statement(since, until):
             yield UUID(key), order
 
-    async def collect() -> list[journal.Finding]:
+    async def collect() -> list[journal.values.Finding]:
         return [finding async for finding in bank.app.audit_async(HOUR)]
 
     bank.refund("doubled-1")
@@ -205,7 +205,7 @@ def test_late_record_of_an_expired_effect_is_not_unknown() -> None:
     bank.pay.audit(bank.statement)
     with contextlib.closing(bank.app):
         bank.run("good-1", then=30)
-        bank.records = [(bank.now(), key, order) for _, key, order in bank.records]  # The recipient was slow.
+        bank.records = [(bank.now(), key, order) for _, key, order in bank.records]  # The provider was slow.
         bank.clock.advance(600)
         bank.run("dropped-1", then=2_980)
         bank.app.recover()

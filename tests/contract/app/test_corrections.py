@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, App, EffectConflictError, EffectUnresolvedError, NotPerformed, Uncertain
+from journal import Accepted, App, EffectUnresolvedError, NotPerformed, Uncertain
 from journal.admin import Admin
+from journal.errors import EffectConflictError
 from tests.support.apps import status
 from tests.support.mailer import BY
 

@@ -7,22 +7,18 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal import (
-    AlreadyCommitted,
-    CorruptRecordError,
-    EffectConflictError,
-    EffectPrunedError,
-    EffectUnresolvedError,
-    IdentityConflictError,
-    InvalidCompactionError,
-    JobConflictError,
-    JobNotFoundError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import AlreadyCommitted, EffectUnresolvedError, IdentityConflictError, NotPerformed, Uncertain
 from journal._format.records import OutboxRow
 from journal._store import REFUSED, encode
 from journal.admin import Admin
+from journal.errors import (
+    CorruptRecordError,
+    EffectConflictError,
+    EffectPrunedError,
+    InvalidCompactionError,
+    JobConflictError,
+    JobNotFoundError,
+)
 from tests.support.apps import DAY
 from tests.support.journals import accept, leave_failed
 from tests.support.mailer import BY, Mailer

@@ -12,17 +12,9 @@ from zoneinfo import ZoneInfoNotFoundError
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    App,
-    EffectConflictError,
-    EffectInFlightError,
-    JournalFullError,
-    NotPerformed,
-    Retry,
-    RetryAfter,
-)
+from journal import Accepted, App, NotPerformed, Retry, RetryAfter
 from journal.admin import Admin, Applied, LimitStatus
+from journal.errors import EffectConflictError, EffectInFlightError, JournalFullError
 from journal.testing import ManualClock
 from tests.support.apps import Crash, Service
 from tests.support.incident import Collector, handler_of
@@ -283,7 +275,7 @@ def test_job_shows_the_events_or_the_earlier_job_that_it_waits_for(app: App) -> 
 
     first, second = (Admin(app.journal).job("work", name) for name in ("first", "second"))
 
-    assert (first.awaited_events, [job.id for job in second.awaited_jobs]) == (["yes", "no"], ["first"])
+    assert (first.awaited_messages, [job.id for job in second.awaited_jobs]) == (["yes", "no"], ["first"])
 
 
 # How do I stop the damage?
@@ -476,7 +468,7 @@ def test_schedule_is_not_run_if_a_tick_arrives_meanwhile(tmp_path: Path) -> None
 def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(collector: Collector) -> None:
     key, admin = collector.duplicate("a"), collector.admin
     (duplicate,) = admin.duplicates()
-    assert (duplicate.attempt, duplicate.proof, duplicate.effect.record.proof) == (1, "ch-late", "ch-1")
+    assert (duplicate.attempt, duplicate.result, duplicate.effect.record.proof) == (1, "ch-late", "ch-1")
     assert (admin.status().duplicates, admin.status().needs_operator) == (1, True)
 
     assert not admin.acknowledge(key, expected_position=1, **BY)

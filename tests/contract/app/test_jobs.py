@@ -6,16 +6,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    EffectUnresolvedError,
-    IdentityConflictError,
-    InvalidCompactionError,
-    InvalidOperationError,
-    JobCancelledError,
-    JobInfo,
-    JobNotFoundError,
-    NotPerformed,
-)
+from journal import EffectUnresolvedError, IdentityConflictError, JobCancelledError, NotPerformed
+from journal.errors import InvalidCompactionError, InvalidOperationError, JobNotFoundError
+from journal.values import JobInfo
 from tests.support.apps import DAY, Crash, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BlockingStub

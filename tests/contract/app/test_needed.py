@@ -7,18 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from journal import (
-    App,
-    EffectConflictError,
-    EffectFailedError,
-    EffectPrunedError,
-    Intent,
-    InvalidCompactionError,
-    NotPerformed,
-)
+from journal import App, EffectFailedError, Intent, NotPerformed
 from journal._core.effects import late
 from journal._format.records import ACCEPTED, VIA_RUN, EffectEntry
 from journal.admin import Admin
+from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY
 from tests.support.incident import Collector, report_success_late
@@ -149,7 +142,7 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
     late.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
     j._run(late.commit_unsent(j._handle.ctx, intent.key))
 
-    assert [duplicate.proof for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
+    assert [duplicate.result for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
     assert j.prune_effects(settled_before=clock.now + 1) == 0
     with pytest.raises(EffectPrunedError):
         j.effect("charge", run=refuse)

@@ -15,14 +15,10 @@ from journal import (
     Accepted,
     AlreadyCommitted,
     App,
-    CorruptRecordError,
     EffectFailedError,
-    EffectPrunedError,
     EffectUnresolvedError,
     IdentityConflictError,
     Intent,
-    JobNotFoundError,
-    JournalFullError,
     NotPerformed,
     Retry,
 )
@@ -34,6 +30,7 @@ from journal._core.removal import deletion, expiry, retention
 from journal._format.records import LATE, VIA_RESOLVE, EffectEntry
 from journal._storage.lmdb.format import log_key
 from journal.admin import Admin
+from journal.errors import CorruptRecordError, EffectPrunedError, JobNotFoundError, JournalFullError
 from journal.testing import ManualClock
 from tests.support.apps import DAY, by_order, status
 from tests.support.journals import leave_open

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from journal import App, EffectConflictError, Retry
+from journal import App, Retry
 from journal.admin import Admin
+from journal.errors import EffectConflictError
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import DAY
 from tests.support.service import BY, status

@@ -6,9 +6,10 @@ from uuid import UUID
 
 import pytest
 
-from journal import App, JobNotFoundError, Retry
+from journal import App, Retry
 from journal._store import IDENTITIES
 from journal.admin import Admin
+from journal.errors import JobNotFoundError
 from tests.support.incident import Collector, handler_of
 from tests.support.mailer import BY
 

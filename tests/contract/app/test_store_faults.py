@@ -5,17 +5,11 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    App,
-    CorruptRecordError,
-    JobNotFoundError,
-    JournalBusyError,
-    NotPerformed,
-    Retry,
-)
+from journal import App, NotPerformed, Retry
 from journal._core.operator import resolution
 from journal._store import OwnerStatus, Row
 from journal.admin import Admin
+from journal.errors import CorruptRecordError, JobNotFoundError, JournalBusyError
 from tests.support.apps import DAY, Deploy, Service, by_order, status
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, wait_until

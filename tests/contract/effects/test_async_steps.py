@@ -1,4 +1,4 @@
-"""Cancels each call at every suspension point and compares the journal with the recipient."""
+"""Cancels each call at every suspension point and compares the journal with the provider."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -142,7 +142,7 @@ async def leave_open(a: AsyncJournal, name: str) -> None:
         await a.effect(name, run=failing, reconcile=unused())
 
 
-def test_cancelled_effect_is_recorded_consistently_with_recipient(scenario: Scenario, deliveries: DeliveryLog) -> None:
+def test_cancelled_effect_is_recorded_consistently_with_provider(scenario: Scenario, deliveries: DeliveryLog) -> None:
 
     async def check(a: AsyncJournal, name: str) -> None:
         record = await a.record(name)
@@ -237,9 +237,7 @@ def test_cancelled_resolve_and_clear_are_atomic(scenario: Scenario) -> None:
     scenario.each_step(decide, check, before=leave_open)
 
 
-def test_cancelled_recovery_is_recorded_consistently_with_recipient(
-    scenario: Scenario, deliveries: DeliveryLog
-) -> None:
+def test_cancelled_recovery_is_recorded_consistently_with_provider(scenario: Scenario, deliveries: DeliveryLog) -> None:
     as_list = scenario.is_late != deliveries.is_plain
 
     async def append(a: AsyncJournal, name: str) -> None:

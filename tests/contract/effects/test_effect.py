@@ -441,7 +441,7 @@ def test_reconcile_error_is_reported_instead_of_earlier_run_error(j: Journal, re
 def test_reconcile_exception_records_nothing(j: Journal) -> None:
     leave_open(j, "k")
     before = j.record("k")
-    boom, run = Boom("recipient is down"), unused()
+    boom, run = Boom("provider is down"), unused()
 
     with pytest.raises(EffectUnresolvedError) as caught:
         j.effect("k", run=run, reconcile=Stub(boom))

@@ -10,19 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import (
-    Accepted,
-    CorruptRecordError,
-    EffectConflictError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-    JournalFullError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
 from journal._store import PASSED, OwnerStatus, Pending, Row, Write
+from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.stubs import Boom, Clock, Stub, unused
 from tests.support.threads import BackgroundCall
@@ -72,7 +62,7 @@ def test_inconclusive_reconcile_returns_an_outcome_that_was_recorded_meanwhile(j
 
 def test_open_intent_is_reconciled_although_the_writer_lock_was_busy(j: Journal) -> None:
     leave_open(j, "k")
-    plan_commits(j, journal.JournalBusyError("journal", 1))
+    plan_commits(j, journal.errors.JournalBusyError("journal", 1))
 
     assert j.effect("k", run=unused(), reconcile=Stub("id")) == Accepted("id", "reconcile")
 
@@ -91,10 +81,10 @@ def test_failure_does_not_overwrite_a_newer_attempt(j: Any) -> None:
 
 def test_release_is_sent_to_a_remote_store_after_an_outage(j: Any) -> None:
     j._store.is_remote = True
-    outage = journal.JournalUnavailableError("journal", "no connection", may_have_committed=False)
+    outage = journal.errors.JournalUnavailableError("journal", "no connection", may_have_committed=False)
     plan_commits(j, outage, None, outage)
 
-    with pytest.raises(journal.JournalUnavailableError):
+    with pytest.raises(journal.errors.JournalUnavailableError):
         j.effect("k", run=unused())
     leave_open(j, "k")
 

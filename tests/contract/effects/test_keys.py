@@ -8,7 +8,6 @@ import pytest
 from journal import (
     Accepted,
     Committed,
-    EffectConflictError,
     EffectFailedError,
     EffectUnresolvedError,
     Intent,
@@ -16,6 +15,7 @@ from journal import (
     NotPerformed,
     Uncertain,
 )
+from journal.errors import EffectConflictError
 from tests.support.journals import Key, accept, leave_failed
 from tests.support.stubs import Boom, Stub, unused
 

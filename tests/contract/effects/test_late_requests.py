@@ -11,7 +11,6 @@ import journal
 from journal import (
     Accepted,
     EffectFailedError,
-    EffectInFlightError,
     EffectUnresolvedError,
     Intent,
     Journal,
@@ -19,6 +18,7 @@ from journal import (
     Uncertain,
     current_attempt,
 )
+from journal.errors import EffectInFlightError
 from tests.support.apps import Crash
 from tests.support.journals import leave_open, phases
 from tests.support.stubs import START, Boom, Clock, LogLine, RecordingLogger, Stub, unused

@@ -16,20 +16,12 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    EffectFailedError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Journal,
-    JournalBusyError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, Uncertain
+from journal.errors import EffectInFlightError, JournalBusyError
 from tests.support.journals import late_phases, leave_open, phases
 from tests.support.peer import Peer
 from tests.support.platforms import needs_fork, needs_signals
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
@@ -172,24 +164,24 @@ def test_waiter_runs_after_owner_reports_not_performed(j: Journal, start_peer: S
 
 
 @pytest.mark.slow
-def test_effect_of_killed_owner_is_reconciled(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_effect_of_killed_owner_is_reconciled(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
     owner.kill()
     run = unused()
 
-    outcome = j.effect("k", run=run, reconcile=lambda _: recipient.find("k"))
+    outcome = j.effect("k", run=run, reconcile=lambda _: provider.find("k"))
 
     assert outcome == Accepted(owner.pid, "reconcile")
     assert run.count == 0
-    assert recipient.deliveries("k") == [owner.pid]
+    assert provider.deliveries("k") == [owner.pid]
     assert phases(j, "k") == ["intent", "accepted"]
 
 
 @pytest.mark.slow
-def test_waiter_reconciles_when_owner_is_killed(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_waiter_reconciles_when_owner_is_killed(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
     run = unused()
-    call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=lambda _: recipient.find("k")))
+    call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=lambda _: provider.find("k")))
     call.wait_until_blocked()
     owner.kill()
 
@@ -210,19 +202,19 @@ def test_idempotent_effect_of_a_killed_owner_is_run_again(j: Journal, start_peer
 
 @pytest.mark.slow
 def test_owner_killed_before_delivery_leaves_effect_uncertain(
-    j: Journal, start_peer: Start, recipient: FileRecipient
+    j: Journal, start_peer: Start, provider: FileProvider
 ) -> None:
     owner = start_owner(start_peer, run=["running", "listen"])
     owner.kill()
     run = unused()
 
-    assert j.effect("k", run=run, reconcile=lambda _: recipient.find("k")) == Uncertain()
-    assert (run.count, recipient.deliveries("k")) == (0, [])
+    assert j.effect("k", run=run, reconcile=lambda _: provider.find("k")) == Uncertain()
+    assert (run.count, provider.deliveries("k")) == (0, [])
 
 
 @pytest.mark.slow
 def test_new_handle_detects_dead_owner(
-    open_journal: Callable[..., Journal], start_peer: Start, recipient: FileRecipient
+    open_journal: Callable[..., Journal], start_peer: Start, provider: FileProvider
 ) -> None:
     open_journal().close()
     owner = start_owner(start_peer)
@@ -230,27 +222,27 @@ def test_new_handle_detects_dead_owner(
     j = open_journal()
 
     assert [(r.key, r.phase) for r in j.unfinished()] == [("k", "intent")]
-    assert j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["raise", "interrupt"])
 def test_released_intent_is_reconciled_by_other_process(
-    j: Journal, start_peer: Start, recipient: FileRecipient, command: str
+    j: Journal, start_peer: Start, provider: FileProvider, command: str
 ) -> None:
     owner = start_owner(start_peer)
     owner.send(command)
     assert owner.expect("raised")["error"] in ("EffectUnresolvedError", "KeyboardInterrupt")
 
-    assert j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
     assert phases(j, "k") == ["intent", "released", "accepted"]
     owner.finish()
 
 
 @pytest.mark.slow
-def test_waiter_reconciles_when_owner_releases_intent(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_waiter_reconciles_when_owner_releases_intent(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
-    call = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k")))
+    call = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")))
     call.wait_until_blocked()
     owner.send("raise")
 
@@ -260,18 +252,18 @@ def test_waiter_reconciles_when_owner_releases_intent(j: Journal, start_peer: St
 
 
 @pytest.mark.slow
-def test_closed_handle_owns_no_intents(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_closed_handle_owns_no_intents(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer, after="close")
     owner.send("interrupt")
     owner.expect("raised")
     owner.expect("closed")
 
-    assert j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
     owner.finish()
 
 
 @pytest.mark.slow
-def test_crash_during_reconcile_leaves_intent_open(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_crash_during_reconcile_leaves_intent_open(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_owner(start_peer)
     owner.kill()
     reconciler = start_peer("call", key="k", run=[], reconcile=["asking", "listen"])
@@ -280,11 +272,11 @@ def test_crash_during_reconcile_leaves_intent_open(j: Journal, start_peer: Start
     reconciler.kill()
 
     assert phases(j, "k") == ["intent"]
-    assert j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k")) == Accepted(owner.pid, "reconcile")
+    assert j.effect("k", run=unused(), reconcile=lambda _: provider.find("k")) == Accepted(owner.pid, "reconcile")
 
 
 @pytest.mark.slow
-def test_late_reconcile_does_not_overwrite_outcome(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_late_reconcile_does_not_overwrite_outcome(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     leave_open(j, "k")
     reconciler = start_peer("call", key="k", run=[], reconcile=["asking", "listen"])
     reconciler.expect("opened")
@@ -302,7 +294,7 @@ def test_late_reconcile_does_not_overwrite_outcome(j: Journal, start_peer: Start
 @pytest.mark.slow
 @pytest.mark.parametrize("delivers", [True, False], ids=["found", "nothing"])
 def test_reconcile_result_for_older_attempt_is_discarded(
-    j: Journal, start_peer: Start, recipient: FileRecipient, delivers: bool
+    j: Journal, start_peer: Start, provider: FileProvider, delivers: bool
 ) -> None:
     leave_open(j, "k")
     reconciler = start_peer("call", key="k", run=[], reconcile=["asking", "listen"])
@@ -312,13 +304,13 @@ def test_reconcile_result_for_older_attempt_is_discarded(
 
     def run() -> Any:
         if delivers:
-            recipient.deliver("k")
+            provider.deliver("k")
         return blocker()
 
     call = BackgroundCall(lambda: j.effect("k", run=run, reconcile=Stub(NotPerformed("absent"))))
     blocker.wait_until_entered()
     reconciler.send("return")
-    wait_until(lambda: bool(recipient.lookups("k")))
+    wait_until(lambda: bool(provider.lookups("k")))
     blocker.open()
     message = reconciler.expect("accepted", "raised", "uncertain")
 
@@ -437,14 +429,14 @@ def test_copying_directory_does_not_break_writer_lock(
 
 @pytest.mark.slow
 @needs_fork
-def test_forked_child_does_not_inherit_ownership(j: Journal, start_peer: Start, recipient: FileRecipient) -> None:
+def test_forked_child_does_not_inherit_ownership(j: Journal, start_peer: Start, provider: FileProvider) -> None:
     owner = start_peer("call", key="k", run=["deliver", "fork", "running", "listen"])
     owner.expect("opened")
     child = owner.expect("forked")["child"]
     owner.expect("running")
     owner.kill()
     try:
-        outcome = j.effect("k", run=unused(), reconcile=lambda _: recipient.find("k"))
+        outcome = j.effect("k", run=unused(), reconcile=lambda _: provider.find("k"))
         os.kill(child, 0)  # Raises if the child has exited.
     finally:
         os.kill(child, signal.SIGKILL)

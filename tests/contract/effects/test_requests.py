@@ -6,10 +6,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from journal import Accepted, EffectConflictError, EffectUnresolvedError, Journal, NotPerformed
+from journal import Accepted, EffectUnresolvedError, Journal, NotPerformed
+from journal.errors import EffectConflictError
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import Boom, Stub, unused
 
 LEAVE: dict[str, Callable[..., Any]] = {
@@ -159,7 +160,7 @@ def test_run_effect_compares_requests(j: Journal) -> None:
 
 
 @pytest.mark.slow
-def test_set_fingerprint_is_independent_of_hash_seed(start_peer: Callable[..., Peer], recipient: FileRecipient) -> None:
+def test_set_fingerprint_is_independent_of_hash_seed(start_peer: Callable[..., Peer], provider: FileProvider) -> None:
     key: Key = "k"
     names = [f"name-{index}" for index in range(20)]
     messages = []

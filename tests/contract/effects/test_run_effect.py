@@ -1,18 +1,11 @@
-"""Tests for `run_effect`, whose recipient deduplicates by key."""
+"""Tests for `run_effect`, whose provider deduplicates by key."""
 
 from typing import Any
 
 import pytest
 
-from journal import (
-    Accepted,
-    EffectConflictError,
-    EffectFailedError,
-    EffectUnresolvedError,
-    Journal,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, Uncertain
+from journal.errors import EffectConflictError
 from tests.support.journals import accept, phases
 from tests.support.stubs import START, Boom, Clock, Stub, unused
 

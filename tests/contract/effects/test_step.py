@@ -5,11 +5,12 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectInFlightError, Journal, NotPerformed
+from journal import Accepted, Journal, NotPerformed
+from journal.errors import EffectInFlightError
 from tests.support.apps import Crash
 from tests.support.journals import accept, wait_for_waiters
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, start_together
 
@@ -135,7 +136,7 @@ def test_result_under_16_mib_is_stored(j: Journal) -> None:
 
 
 @pytest.mark.slow
-def test_first_recorded_result_wins(j: Journal, start_peer: Callable[..., Peer], recipient: FileRecipient) -> None:
+def test_first_recorded_result_wins(j: Journal, start_peer: Callable[..., Peer], provider: FileProvider) -> None:
     peer = start_peer("call", method="step", key="k", run=["running", "listen"])
     peer.expect("opened")
     peer.expect("running")

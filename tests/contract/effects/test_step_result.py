@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from journal import App, CorruptRecordError, EffectPrunedError, Found, Journal
+from journal import App, Found, Journal
 from journal.admin import Admin
+from journal.errors import CorruptRecordError, EffectPrunedError
 
 
 def test_unknown_step_has_no_result(j: Journal) -> None:

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, JobNotFoundError
+from journal import App
+from journal.errors import JobNotFoundError
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Stub
 
@@ -56,7 +57,7 @@ def test_replay_leaves_a_new_job_with_the_same_id_alone(
     job.deliver("end")
     site.done.clear()
     site.recover()
-    assert (job.result(0), status(successor), site.done) == (True, ("waiting", "event"), [])
+    assert (job.result(0), status(successor), site.done) == (True, ("waiting", "message"), [])
 
 
 def test_replay_gets_the_first_answers(site: Site, app: App) -> None:
@@ -86,7 +87,7 @@ def test_caught_error_for_a_missing_job_is_replayed(site: Site, app: App) -> Non
     site.recover()
     other = account.submit(1, id="a")
     site.run()
-    assert (status(job), status(other)) == (COMPLETED, ("waiting", "event"))
+    assert (status(job), status(other)) == (COMPLETED, ("waiting", "message"))
 
 
 def test_uncaught_error_for_a_missing_job_is_retried(site: Site, app: App) -> None:
@@ -234,7 +235,7 @@ def test_replay_that_skips_a_delivery_is_parked_before_it_acts(site: Site, app: 
 
     job = decide.submit(1, id="d")
     site.run()
-    assert (status(job), status(refunding), site.done) == (DIVERGED, ("waiting", "event"), ["ship"])
+    assert (status(job), status(refunding), site.done) == (DIVERGED, ("waiting", "message"), ["ship"])
 
 
 @pytest.mark.parametrize("action", ["cancel", "retry"])

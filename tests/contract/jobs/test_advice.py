@@ -713,9 +713,9 @@ def test_replay_passes_another_argument(service: Service, remedy: Any, advice: s
 
 @pytest.mark.parametrize("remedy", ["restore", "as-new"])
 def test_new_call_was_mistaken_for_a_recorded_one(service: Service, remedy: str) -> None:
-    def release(*recipients: str) -> None:
+    def release(*providers: str) -> None:
         app, mail = service.release(), service.mail()
-        service.run(app.handler(name="work")(lambda _: [*map(mail, recipients), app.wait_for("go")]))
+        service.run(app.handler(name="work")(lambda _: [*map(mail, providers), app.wait_for("go")]))
 
     release("ann")
     release("bob", "ann")

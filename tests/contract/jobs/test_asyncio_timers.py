@@ -21,7 +21,7 @@ from tests.support.stubs import Stub
 pytestmark = pytest.mark.usefixtures("impatient")
 
 PARKED = ("parked", "error")
-WAITING = ("waiting", "event")
+WAITING = ("waiting", "message")
 
 
 async def with_timeout(wait: Any, seconds: float) -> None:

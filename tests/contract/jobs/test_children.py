@@ -6,16 +6,9 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    App,
-    InvalidCompactionError,
-    JobCancelledError,
-    JobConflictError,
-    JobFailedError,
-    JobNotFoundError,
-    Retry,
-)
+from journal import App, JobCancelledError, JobFailedError, Retry
 from journal._core.jobs.changes import cancelling
+from journal.errors import InvalidCompactionError, JobConflictError, JobNotFoundError
 from tests.support.service import BY, COMPLETED, DIVERGED, Site, status
 from tests.support.stubs import Boom, Stub, raising
 from tests.support.threads import wait_until

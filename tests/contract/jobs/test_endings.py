@@ -14,18 +14,9 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    Accepted,
-    App,
-    Cancelled,
-    EffectFailedError,
-    JobCancelledError,
-    JobFailedError,
-    JournalBusyError,
-    NotPerformed,
-    Retry,
-)
+from journal import Accepted, App, Cancelled, EffectFailedError, JobCancelledError, JobFailedError, NotPerformed, Retry
 from journal.admin import Admin
+from journal.errors import JournalBusyError
 from journal.testing import ManualClock, fast_forward
 from tests.support.apps import Crash, status
 from tests.support.threads import wait_until

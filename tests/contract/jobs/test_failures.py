@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, EffectFailedError, EffectUnresolvedError, JobInfo, NotPerformed, Retry, RetryAfter
+from journal import App, EffectFailedError, EffectUnresolvedError, NotPerformed, Retry, RetryAfter
+from journal.values import JobInfo
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
 

@@ -196,7 +196,7 @@ def test_call_outside_a_job_or_inside_another_call_needs_once_per(site: Site, ap
         ({"key": lambda to: to}, TypeError, "no longer takes key=.*once_per="),
         ({"key": lambda to: to, "scope": "job"}, TypeError, "no longer takes scope=.*match="),
         ({"macth": ["to"]}, TypeError, "unexpected keyword argument 'macth'"),
-        ({"match": ["recipient"]}, TypeError, "match names 'recipient'"),
+        ({"match": ["provider"]}, TypeError, "match names 'provider'"),
         ({"match": lambda to: to}, TypeError, "match must be a list"),
         ({"match": ["to"], "once_per": lambda to: to}, ValueError, "remove match="),
     ],

@@ -9,10 +9,11 @@ from unittest import mock
 
 import pytest
 
-from journal import App, LimitExceededError, NotPerformed, Retry, RetryAfter
+from journal import App, NotPerformed, Retry, RetryAfter
 from journal._core.jobs.limits import permits
 from journal.admin import Admin
 from journal.app.worker import services
+from journal.errors import LimitExceededError
 from tests.support.apps import DAY
 from tests.support.postgres import sql
 from tests.support.races import Races

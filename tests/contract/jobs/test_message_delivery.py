@@ -21,10 +21,10 @@ def test_unread_message_is_logged_listed_and_refused_when_it_is_delivered_again(
 
     assert job.result(0) == ["a", "b"]
     assert [job.deliver("item", item, id=item) for item in "abc"] == [True, True, False]
-    (line,) = site.logger.named("event_unread")
+    (line,) = site.logger.named("message_unread")
     assert line.level == "warning"
     detail = site.admin.job("collect", "0")
-    assert detail.unread_events == [("item", "c")]
+    assert detail.unread_messages == [("item", "c")]
     assert "c" in [entry.fields.get("value") for entry in detail.timeline]
 
 
@@ -47,8 +47,8 @@ def test_message_is_unread_however_its_job_ends(site: Site, app: App, end: str) 
         ignore.submit(0, id="b")
     site.run()
 
-    assert site.admin.job("ignore", "a").unread_events == [("note", None)]
-    assert (job.deliver("note", "hello"), len(site.logger.named("event_unread"))) == (False, 1)
+    assert site.admin.job("ignore", "a").unread_messages == [("note", None)]
+    assert (job.deliver("note", "hello"), len(site.logger.named("message_unread"))) == (False, 1)
 
 
 def test_message_that_ends_a_wait_any_counts_as_read(site: Site, app: App) -> None:

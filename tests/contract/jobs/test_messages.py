@@ -14,9 +14,9 @@ def test_values_with_ids_queue_up_and_a_repeat_adds_nothing(site: Site, app: App
     job = app.handler(name="chat")(lambda _: [app.wait_for("message") for _ in range(3)]).submit(1, id="ann")
     assert [job.deliver("message", text, id=key) for key, text in ("1y", "1y", "1n", "2y")] == [True, True, False, True]
     site.recover()
-    assert status(job) == ("waiting", "event")
+    assert status(job) == ("waiting", "message")
 
-    site.admin.deliver("chat", "ann", "message", "n", event_id="0", **BY)
+    site.admin.deliver("chat", "ann", "message", "n", message_id="0", **BY)
     job.deliver("message", "never taken", id="4")
     site.recover()
     assert job.result(0) == ["y", "y", "n"]
@@ -75,7 +75,7 @@ def test_value_of_the_wrong_type_is_rejected_and_the_wait_goes_on(
     )
     job.deliver("approval", "yes", id=ids[0])
     site.recover()
-    assert (status(job), site.logger.only("event_rejected").level) == (("waiting", "event"), "warning")
+    assert (status(job), site.logger.only("message_rejected").level) == (("waiting", "message"), "warning")
 
     if is_replaced:
         assert job.deliver("approval", True, id=ids[1])

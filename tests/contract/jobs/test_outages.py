@@ -10,18 +10,10 @@ from unittest import mock
 
 import pytest
 
-from journal import (
-    App,
-    EffectConflictError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    JournalBusyError,
-    NotPerformed,
-    Retry,
-    Uncertain,
-)
+from journal import App, EffectUnresolvedError, NotPerformed, Retry, Uncertain
 from journal._store import OwnerStatus
 from journal.app.worker.services import Services
+from journal.errors import EffectConflictError, EffectInFlightError, JournalBusyError
 from tests.support.apps import Crash
 from tests.support.keys import key_in_job
 from tests.support.postgres import free_port

@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
-from journal import App, LimitExceededError, Retry, RetryAfter
+from journal import App, Retry, RetryAfter
 from journal._core.jobs.limits.limits import LimitState
+from journal.errors import LimitExceededError
 from tests.support.apps import DAY
 from tests.support.races import Races
 from tests.support.service import COMPLETED, Site, status

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from journal import App, IdentityConflictError, InvalidOperationError, JobConflictError, Reducer
+from journal import App, IdentityConflictError, Reducer
+from journal.errors import InvalidOperationError, JobConflictError
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import BlockingStub

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from journal import App, JournalBusyError, Retry
+from journal import App, Retry
 from journal._core.jobs.queue import intake
 from journal.app.worker import runner, services
+from journal.errors import JournalBusyError
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from journal import JobNotFoundError
 from journal.cli.postgres import mark_restored
+from journal.errors import JobNotFoundError
 from tests.support.postgres import connect
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Boom, Stub
@@ -35,7 +35,7 @@ def test_delivery_counts_only_if_its_transaction_commits(cluster: Site) -> None:
         job.deliver("message", "repeat", id="1", connection=connection)
         chat.job("unknown").deliver("message", connection=connection)
     cluster.recover()
-    assert status(job) == ("waiting", "event")
+    assert status(job) == ("waiting", "message")
     assert [entry.reason.partition(":")[0] for entry in app.journal.outbox()] == [JobNotFoundError.__name__]
 
     async def deliver() -> None:
@@ -99,7 +99,7 @@ def test_replay_enqueues_no_second_value(cluster: Site, is_random: bool, reason:
 
     job = work.submit(1, id="w")
     cluster.run()
-    assert (job.info().reason, status(chat)) == (reason, ("waiting", "event"))
+    assert (job.info().reason, status(chat)) == (reason, ("waiting", "message"))
 
 
 @pytest.mark.parametrize("source", ["transaction", "effect", "async effect", "transaction in an effect"])

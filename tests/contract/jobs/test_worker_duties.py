@@ -11,13 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import App, CorruptRecordError, EffectUnresolvedError, JournalBusyError, NotPerformed
+from journal import App, EffectUnresolvedError, NotPerformed
 from journal._core.jobs.model import reading
 from journal._core.jobs.queue import lanes
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.services import lookups
 from journal._format.job_index import TIMERS
 from journal.app.worker import dispatcher, services
+from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status

@@ -7,14 +7,8 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from journal import (
-    Committed,
-    IdentityConflictError,
-    InvalidOperationError,
-    Journal,
-    JournalError,
-    SequenceConflictError,
-)
+from journal import Committed, IdentityConflictError, Journal, JournalError, SequenceConflictError
+from journal.errors import InvalidOperationError
 from tests.support.journals import accept, nested
 from tests.support.peer import Peer
 from tests.support.stubs import START, Clock

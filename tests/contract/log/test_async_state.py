@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import AsyncJournal, InvalidOperationError, Reducer
+from journal import AsyncJournal, Reducer
+from journal.errors import InvalidOperationError
 from tests.support.tasks import run_async
 from tests.support.threads import wait_for
 

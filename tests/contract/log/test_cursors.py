@@ -5,16 +5,9 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    CompactedCursorError,
-    Cursor,
-    Intent,
-    InvalidCompactionError,
-    InvalidCursorError,
-    Journal,
-    JournalReadonlyError,
-    SavedCursor,
-)
+from journal import Intent, Journal
+from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, JournalUsageError
+from journal.values import Cursor, SavedCursor
 from tests.support.journals import accept
 from tests.support.peer import Peer
 from tests.support.stubs import START, Clock
@@ -68,7 +61,7 @@ def test_readonly_handle_rejects_delete_cursor(open_journal: Callable[..., Journ
     j.close()
     j = open_journal(readonly=True)
 
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         j.delete_cursor("c")
     assert [saved.name for saved in j.cursors()] == ["c"]
 

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal import CompactedCursorError, InvalidCursorError, InvalidOperationError, Journal, JournalClosedError
+from journal import Journal
+from journal.errors import CompactedCursorError, InvalidCursorError, InvalidOperationError, JournalClosedError
 from tests.support.threads import BackgroundCall
 
 

@@ -41,7 +41,7 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
         assert j.retry_refused(4)
         assert (j.stats().outbox_waiting, j.stats().outbox_refused) == (1, 1)
         j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 4))
-        with pytest.raises(journal.OperationRefusedError, match="outbox entry 5"):
+        with pytest.raises(journal.errors.OperationRefusedError, match="outbox entry 5"):
             j._run(outbox.drain_entry(j._ctx, j._handle.hooks, 5))
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
@@ -121,5 +121,5 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
 
 
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
-    with pytest.raises(journal.CorruptRecordError):
+    with pytest.raises(journal.errors.CorruptRecordError):
         outbox.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))

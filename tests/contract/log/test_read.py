@@ -6,7 +6,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from journal import InvalidCursorError, InvalidOperationError, Journal
+from journal import Journal
+from journal.errors import InvalidCursorError, InvalidOperationError
 from tests.support.journals import accept
 
 

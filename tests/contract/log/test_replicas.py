@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal import Journal, OperationRefusedError, Reducer
+from journal import Journal, Reducer
+from journal.errors import OperationRefusedError
 from tests.support.threads import BackgroundCall
 
 

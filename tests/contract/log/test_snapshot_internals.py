@@ -8,16 +8,10 @@ import msgspec
 import pytest
 
 import journal
-from journal import (
-    AlreadyCommitted,
-    CorruptRecordError,
-    IdentityConflictError,
-    Journal,
-    Loaded,
-    Reducer,
-    SequenceConflictError,
-)
+from journal import AlreadyCommitted, IdentityConflictError, Journal, Reducer, SequenceConflictError
 from journal._format.records import CompactionRecord
+from journal.errors import CorruptRecordError
+from journal.values import Loaded
 from tests.support.accounts import Account, apply_entry, put, summing
 from tests.support.rows import commit, save_snapshot, snapshot_of
 
@@ -171,12 +165,12 @@ def test_reset_invalidates_cache_and_snapshot(open_journal: Open) -> None:
     old = snapshot_of(j)
     j.reset("s")
 
-    assert j.load("s") == Loaded(Account(), journal.Cursor(0), 0)
+    assert j.load("s") == Loaded(Account(), journal.values.Cursor(0), 0)
     save_snapshot(j, old)
     put(j, 5)
-    assert j.load("s") == Loaded(Account(5, [5]), journal.Cursor(5), 1)
+    assert j.load("s") == Loaded(Account(5, [5]), journal.values.Cursor(5), 1)
     j.close()
-    assert open_journal(state=summing()).load("s") == Loaded(Account(5, [5]), journal.Cursor(5), 1)
+    assert open_journal(state=summing()).load("s") == Loaded(Account(5, [5]), journal.values.Cursor(5), 1)
 
 
 def test_deep_verify_detects_snapshot_that_differs_from_replay(open_journal: Open) -> None:

@@ -12,19 +12,10 @@ import msgspec
 import pytest
 
 import journal
-from journal import (
-    Committed,
-    CorruptRecordError,
-    IdentityConflictError,
-    InvalidCompactionError,
-    InvalidOperationError,
-    Journal,
-    Loaded,
-    OperationRefusedError,
-    Reducer,
-    SequenceConflictError,
-)
+from journal import Committed, IdentityConflictError, Journal, Reducer, SequenceConflictError
 from journal._store import PAGE_RECORDS
+from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError, OperationRefusedError
+from journal.values import Loaded
 from tests.support.accounts import Account, apply_entry, put, summing
 from tests.support.journals import nested, sum_reducer
 
@@ -43,12 +34,12 @@ def test_load_returns_state_cursor_and_sequence(open_journal: Open) -> None:
 
     loaded = j.load("s")
 
-    assert loaded == Loaded(Account(6, [1, 2, 3]), journal.Cursor(4), 3)
-    assert isinstance(loaded.cursor, journal.Cursor)
+    assert loaded == Loaded(Account(6, [1, 2, 3]), journal.values.Cursor(4), 3)
+    assert isinstance(loaded.cursor, journal.values.Cursor)
 
 
 def test_unknown_stream_has_the_initial_state(open_journal: Open) -> None:
-    assert open_journal(state=summing()).load("none") == Loaded(Account(), journal.Cursor(0), 0)
+    assert open_journal(state=summing()).load("none") == Loaded(Account(), journal.values.Cursor(0), 0)
 
 
 def test_load_without_reducer_raises_type_error(j: Journal) -> None:
@@ -394,7 +385,7 @@ def test_authorize_rejection_has_actor_and_reason(strict: tuple[Journal, list[st
     assert "apply" not in hook_calls
     assert j.head() == 0
     put(j, 4)
-    assert j.load("s") == Loaded(4, journal.Cursor(1), 1)
+    assert j.load("s") == Loaded(4, journal.values.Cursor(1), 1)
 
 
 @pytest.mark.parametrize("answer", [None, 1, 0, [], {}])
@@ -464,7 +455,7 @@ def test_append_all_validates_against_intermediate_states(open_journal: Open) ->
 
     assert seen == [0, 2, 5, 9]
     assert caught.value.op_id == "5"
-    assert j.load("s") == Loaded(Account(5, [2, 3]), journal.Cursor(2), 2)
+    assert j.load("s") == Loaded(Account(5, [2, 3]), journal.values.Cursor(2), 2)
     assert j.head() == 2
 
 
@@ -478,7 +469,7 @@ def test_apply_exception_rejects_operation(open_journal: Open) -> None:
         put(j, 13)
 
     assert isinstance(caught.value.__cause__, ArithmeticError)
-    assert j.load("s") == Loaded(Account(1, [1]), journal.Cursor(1), 1)
+    assert j.load("s") == Loaded(Account(1, [1]), journal.values.Cursor(1), 1)
 
 
 def test_apply_exception_during_replay_has_position(open_journal: Open) -> None:

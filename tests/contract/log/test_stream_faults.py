@@ -10,21 +10,20 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import (
-    CompactedCursorError,
-    CorruptRecordError,
-    EffectPrunedError,
-    Intent,
-    InvalidCompactionError,
-    Journal,
-    JournalFullError,
-)
+from journal import Intent, Journal
 from journal._core.log import append
 from journal._core.removal import pruning
 from journal._format.records import CompactionRecord, DeletionRow
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key
 from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, PASSED, STREAMS, encode, pack_u64
+from journal.errors import (
+    CompactedCursorError,
+    CorruptRecordError,
+    EffectPrunedError,
+    InvalidCompactionError,
+    JournalFullError,
+)
 from tests.support.accounts import apply_entry, put, summing
 from tests.support.journals import accept, data_file, leave_failed, leave_open
 from tests.support.rows import before_call, commit

@@ -7,15 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from journal import (
-    AlreadyCommitted,
-    Committed,
-    IdentityConflictError,
-    Intent,
-    InvalidOperationError,
-    Journal,
-    Reducer,
-)
+from journal import AlreadyCommitted, Committed, IdentityConflictError, Intent, Journal, Reducer
+from journal.errors import InvalidOperationError
 
 Open = Callable[..., Journal]
 

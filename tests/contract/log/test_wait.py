@@ -5,7 +5,9 @@ from typing import Any
 
 import pytest
 
-from journal import Cursor, InvalidCursorError, Journal, JournalClosedError
+from journal import Journal
+from journal.errors import InvalidCursorError, JournalClosedError
+from journal.values import Cursor
 from tests.support.journals import accept
 from tests.support.peer import Peer
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall

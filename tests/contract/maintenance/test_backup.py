@@ -9,21 +9,12 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    Cursor,
-    EffectPrunedError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-    JournalClosedError,
-    JournalReadonlyError,
-    NotPerformed,
-    Restored,
-)
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
+from journal.errors import EffectPrunedError, JournalClosedError, JournalUsageError
+from journal.values import Cursor, Restored
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.stubs import START, Boom, Clock, RecordingLogger, Stub, unused
 from tests.support.threads import BlockingStub
 
@@ -180,7 +171,7 @@ def test_invalid_restore_creates_nothing(tmp_path: Path) -> None:
 
     with pytest.raises(FileNotFoundError):
         journal.restore(tmp_path / "nowhere", tmp_path / "new")
-    with pytest.raises(journal.UnsupportedFormatError):
+    with pytest.raises(journal.errors.UnsupportedFormatError):
         journal.restore(tmp_path / "other", tmp_path / "new")
     with pytest.raises(TypeError):
         journal.restore(tmp_path / "other", tmp_path / "new", clock=5)  # type: ignore[arg-type]  # deliberately invalid
@@ -209,12 +200,12 @@ def test_opening_unconfirmed_copy_for_writing_logs_warning(
 
 
 def test_effects_performed_after_backup_are_not_repeated(
-    j: Journal, open_journal: Open, destination: Path, copy: Copier, recipient: FileRecipient
+    j: Journal, open_journal: Open, destination: Path, copy: Copier, provider: FileProvider
 ) -> None:
     keys = [("mail", number) for number in range(6)]
 
     def send(on: Journal, key: tuple[str, int]) -> Any:
-        return on.effect(key, run=lambda: recipient.deliver(key), reconcile=lambda _: recipient.find(key))
+        return on.effect(key, run=lambda: provider.deliver(key), reconcile=lambda _: provider.find(key))
 
     for key in keys[:3]:
         send(j, key)
@@ -227,8 +218,8 @@ def test_effects_performed_after_backup_are_not_repeated(
     vias = [send(restored_journal, key).via for key in keys]
 
     assert vias == ["run"] * 3 + ["reconcile"] * 3
-    assert [len(recipient.deliveries(key)) for key in keys] == [1] * 6
-    assert [len(recipient.lookups(key)) for key in keys] == [0] * 3 + [1] * 3
+    assert [len(provider.deliveries(key)) for key in keys] == [1] * 6
+    assert [len(provider.lookups(key)) for key in keys] == [0] * 3 + [1] * 3
 
 
 def test_new_effect_in_copy_is_held_until_confirmation(
@@ -332,17 +323,17 @@ def test_copy_reuses_steps_and_settled_effects(j: Journal, open_journal: Open, d
 
 @pytest.mark.parametrize("concurrency", [1, 3])
 def test_recovery_of_copy_reconciles_and_holds_new_effects(
-    j: Journal, open_journal: Open, destination: Path, recipient: FileRecipient, concurrency: int
+    j: Journal, open_journal: Open, destination: Path, provider: FileProvider, concurrency: int
 ) -> None:
     for number in range(4):
         append(j, f"{number}")
     j.backup(destination)
     for number in range(2):
-        recipient.deliver(("mail", number))
+        provider.deliver(("mail", number))
     restored_journal = open_journal(destination)
 
     def prove(key: tuple[str, int]) -> int:
-        found = recipient.find(key)
+        found = provider.find(key)
         if found is None:
             raise NotPerformed("they have nothing")
         return found
@@ -352,7 +343,7 @@ def test_recovery_of_copy_reconciles_and_holds_new_effects(
         if number == 3:
             return [Intent("nobody", unused())]
         key = ("mail", number)
-        return [Intent(key, lambda: recipient.deliver(key), lambda _: prove(key))]
+        return [Intent(key, lambda: provider.deliver(key), lambda _: prove(key))]
 
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
 
@@ -360,7 +351,7 @@ def test_recovery_of_copy_reconciles_and_holds_new_effects(
     assert (settled.reconciled, settled.ran) == (2, 0)
     assert settled.stopped is not None
     assert (settled.stopped.reason, settled.stopped.key) == ("unresolved", ("mail", 2))
-    assert [len(recipient.deliveries(("mail", number))) for number in range(3)] == [1, 1, 0]
+    assert [len(provider.deliveries(("mail", number))) for number in range(3)] == [1, 1, 0]
 
 
 # Confirmation
@@ -405,7 +396,7 @@ def test_readonly_handle_rejects_confirmation(j: Journal, open_journal: Open, de
     copy(j, destination)
     restored_journal = open_journal(destination, readonly=True)
 
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         restored_journal.confirm_restored()
 
 

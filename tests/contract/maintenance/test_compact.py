@@ -12,20 +12,22 @@ from journal import (
     Accepted,
     AlreadyCommitted,
     Committed,
-    CompactedCursorError,
-    CorruptRecordError,
-    Cursor,
     IdentityConflictError,
     Intent,
-    InvalidCompactionError,
-    InvalidCursorError,
     Journal,
-    JournalReadonlyError,
     NotPerformed,
     Reducer,
     SequenceConflictError,
     Uncertain,
 )
+from journal.errors import (
+    CompactedCursorError,
+    CorruptRecordError,
+    InvalidCompactionError,
+    InvalidCursorError,
+    JournalUsageError,
+)
+from journal.values import Cursor
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, sum_reducer
 from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import start_together
@@ -278,7 +280,7 @@ def test_readonly_handle_rejects_compact_and_reset(j: Journal, open_journal: Cal
         lambda: j.reset("none"),
     ]
     for call in calls:
-        with pytest.raises(JournalReadonlyError):
+        with pytest.raises(JournalUsageError):
             call()
     assert (j.floor("s"), j.floor(), j.epoch("s"), j.head()) == (8, 8, 2, 9)
     with pytest.raises(CompactedCursorError):
@@ -812,5 +814,5 @@ def test_retention_methods_raise_after_close(j: Journal) -> None:
         lambda: j.epoch("s"),
     ]
     for call in calls:
-        with pytest.raises(journal.JournalClosedError):
+        with pytest.raises(journal.errors.JournalClosedError):
             call()

@@ -10,17 +10,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    EffectConflictError,
-    EffectPrunedError,
-    Intent,
-    Journal,
-    JournalFullError,
-    JournalReadonlyError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, Intent, Journal, NotPerformed, Uncertain
+from journal.errors import EffectConflictError, EffectPrunedError, JournalFullError, JournalUsageError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import Boom, Clock, Stub, unused
@@ -184,7 +175,7 @@ def test_keep_predicate_retains_effects(j: Journal, clock: Clock) -> None:
     leave_failed(j, "c")
     seen: list[Any] = []
 
-    def keep(record: journal.EffectRecord) -> bool:
+    def keep(record: journal.values.EffectRecord) -> bool:
         seen.append((record.key, record.proof, record.phase))
         return bool(record.proof["id"] == 2)
 
@@ -197,7 +188,7 @@ def test_predicate_can_use_the_journal(j: Journal, clock: Clock) -> None:
     accept(j, "a")
     accept(j, "b")
 
-    def keep(record: journal.EffectRecord) -> bool:
+    def keep(record: journal.values.EffectRecord) -> bool:
         if record.key == "a":
             j.clear_effect("b", reason="r")
         return len(j.history(record.key)) > 2
@@ -221,7 +212,7 @@ def test_predicate_exception_aborts_prune(j: Journal, clock: Clock, error: Excep
 
 def test_async_predicate_requires_async_api(path: Path, clock: Clock) -> None:
 
-    async def keep(record: journal.EffectRecord) -> bool:
+    async def keep(record: journal.values.EffectRecord) -> bool:
         await asyncio.sleep(0)
         return record.key == "b"
 
@@ -265,7 +256,7 @@ def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
     j.close()
     reader = open_journal(readonly=True)
 
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         reader.prune_effects(settled_before=0, keep=unused())
     for call in (
         lambda: accept(reader, "a"),
@@ -275,7 +266,7 @@ def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
     ):
         with pytest.raises(EffectPrunedError):
             call()
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         reader.clear_effect("a", reason="r")
     assert accept(reader, "b") == Accepted("proof", "run")
 

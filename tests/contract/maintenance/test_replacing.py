@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, Journal, JournalBusyError, JournalLockedError, JournalReadonlyError
+from journal import Accepted, Journal
+from journal.errors import JournalBusyError, JournalUsageError
 from tests.support.journals import accept, data_file, leave_failed, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import unused
@@ -180,7 +181,7 @@ def test_second_open_is_still_rejected_after_replacement(
 ) -> None:
     replace_file(j)
 
-    with pytest.raises(JournalLockedError):
+    with pytest.raises(JournalUsageError):
         open_journal()
 
 
@@ -189,5 +190,5 @@ def test_readonly_handle_rejects_replacement(
 ) -> None:
     j.close()
 
-    with pytest.raises(JournalReadonlyError):
+    with pytest.raises(JournalUsageError):
         replace_file(open_journal(readonly=True))

@@ -6,17 +6,8 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    Accepted,
-    EffectConflictError,
-    EffectFailedError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
+from journal.errors import EffectConflictError, EffectInFlightError
 from tests.support.journals import accept, late_phases, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import START, Clock, Stub, unused

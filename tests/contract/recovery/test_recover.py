@@ -10,17 +10,15 @@ import pytest
 from journal import (
     Accepted,
     Committed,
-    EffectConflictError,
     EffectFailedError,
-    EffectInFlightError,
     EffectUnresolvedError,
     Intent,
-    InvalidCursorError,
     Journal,
     NotPerformed,
     Settled,
     Uncertain,
 )
+from journal.errors import EffectConflictError, EffectInFlightError, InvalidCursorError
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import Boom, Stub, unused

@@ -8,19 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from journal import (
-    Accepted,
-    Committed,
-    EffectConflictError,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Intent,
-    InvalidCursorError,
-    InvalidOperationError,
-    Journal,
-    NotPerformed,
-    Settled,
-)
+from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Settled
+from journal.errors import EffectConflictError, EffectInFlightError, InvalidCursorError, InvalidOperationError
 from recovery.window import OPERATIONS_PER_WORKER
 from tests.contract.conftest import Facade
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases

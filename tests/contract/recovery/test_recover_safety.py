@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, InvalidCompactionError, Journal, Settled
+from journal import Committed, Intent, Journal, Settled
+from journal.errors import InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open
 from tests.support.stubs import Boom, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub

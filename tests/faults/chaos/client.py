@@ -13,18 +13,16 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, Literal, TypeVar
 
-from journal import (
-    Accepted,
+from journal import Accepted, NotPerformed
+from journal.admin import Admin
+from journal.errors import (
     EffectConflictError,
     EffectInFlightError,
-    EffectRecord,
-    JobInfo,
     JobNotFoundError,
     JournalBusyError,
     JournalUnavailableError,
-    NotPerformed,
 )
-from journal.admin import Admin
+from journal.values import EffectRecord, JobInfo
 from tests.faults.chaos import service
 from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import Provider

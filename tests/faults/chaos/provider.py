@@ -1,4 +1,4 @@
-"""The recipient of all effects: a TCP server that keeps its own record, and that is slow and fails at random."""
+"""The provider of all effects: a TCP server that keeps its own record, and that is slow and fails at random."""
 
 import random
 import socket

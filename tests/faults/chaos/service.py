@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 from unittest import mock
 
-from journal import App, Cancelled, JobCancelledError, JobInfo, NotPerformed, Retry, RetryAfter, current_attempt
+from journal import App, Cancelled, JobCancelledError, NotPerformed, Retry, RetryAfter, current_attempt
 from journal._runtime.handle import import_postgres
+from journal.values import JobInfo
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.provider import Request, ask
 from tests.faults.crash.support.lines import append_line

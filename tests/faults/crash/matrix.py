@@ -1,4 +1,4 @@
-"""The expected result for each crash window and kind of recipient.
+"""The expected result for each crash window and kind of provider.
 
 In each case, one process per entry of `crash_points` works on the same operation and is killed. Two more processes then
 recover. `test_matrix.py` runs the table, and `page.py` renders it for the documentation.
@@ -6,8 +6,8 @@ recover. `test_matrix.py` runs the table, and `page.py` renders it for the docum
 
 from typing import Literal, NamedTuple
 
-from tests.faults.crash.support.recipient import Kind
-from tests.faults.crash.support.service import RecipientFailure
+from tests.faults.crash.support.provider import Kind
+from tests.faults.crash.support.service import ProviderFailure
 
 Point = Literal[
     "after append",
@@ -27,18 +27,18 @@ class Window(NamedTuple):
 
     title: str
     crash_points: tuple[Point, ...]
-    failure: RecipientFailure | None = None
+    failure: ProviderFailure | None = None
 
 
 class Case(NamedTuple):
     """An expected result.
 
-    The recipient counts `requests` and `deliveries`; `first` and `second` are recovery counts.
+    The provider counts `requests` and `deliveries`; `first` and `second` are recovery counts.
     """
 
     number: int
     window: str
-    recipient: Kind
+    provider: Kind
     attempts: int
     requests: int
     deliveries: int
@@ -52,7 +52,7 @@ class Case(NamedTuple):
 WINDOWS = {
     "append": Window("after `append`", ("after append",)),
     "intent": Window("after the intent", ("before delivery",)),
-    "recipient": Window("after delivery", ("after delivery",)),
+    "provider": Window("after delivery", ("after delivery",)),
     "outcome": Window("after the outcome", ("effect_accepted",)),
     "lookup hit": Window("in `reconcile`, after a hit", ("after delivery", "after lookup")),
     "lookup miss": Window("in `reconcile`, after a miss", ("before delivery", "after lookup")),
@@ -74,9 +74,9 @@ CASES = [
     Case(4, "intent", "deduplicating", 2, 1, 1, "accepted", "run", TWICE, RAN, REUSED),
     Case(5, "intent", "queryable", 1, 0, 0, "uncertain", "reconcile", "intent, uncertain", UNCERTAIN, UNCERTAIN),
     Case(6, "intent", "authoritative", 2, 1, 1, "accepted", "run", PROVED, RAN, REUSED),
-    Case(7, "recipient", "deduplicating", 2, 2, 1, "accepted", "run", TWICE, RAN, REUSED),
-    Case(8, "recipient", "queryable", 1, 1, 1, "accepted", "reconcile", "intent, accepted", RECONCILED, REUSED),
-    Case(9, "recipient", "authoritative", 1, 1, 1, "accepted", "reconcile", "intent, accepted", RECONCILED, REUSED),
+    Case(7, "provider", "deduplicating", 2, 2, 1, "accepted", "run", TWICE, RAN, REUSED),
+    Case(8, "provider", "queryable", 1, 1, 1, "accepted", "reconcile", "intent, accepted", RECONCILED, REUSED),
+    Case(9, "provider", "authoritative", 1, 1, 1, "accepted", "reconcile", "intent, accepted", RECONCILED, REUSED),
     Case(10, "outcome", "deduplicating", 1, 1, 1, "accepted", "run", "intent, accepted", REUSED, REUSED),
     Case(11, "outcome", "queryable", 1, 1, 1, "accepted", "run", "intent, accepted", REUSED, REUSED),
     Case(12, "outcome", "authoritative", 1, 1, 1, "accepted", "run", "intent, accepted", REUSED, REUSED),

@@ -15,17 +15,9 @@ from typing import Any, Final, Literal
 import msgspec
 
 import journal
-from journal import (
-    Accepted,
-    AsyncJournal,
-    Committed,
-    EffectInFlightError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-    JournalBusyError,
-)
-from tests.faults.crash.support.recipient import Recipient
+from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Journal
+from journal.errors import EffectInFlightError, JournalBusyError
+from tests.faults.crash.support.provider import Provider
 from tests.faults.crash.support.service import Acknowledgement, Key, key_of
 
 Kind = Literal["once", "idempotent"]
@@ -78,7 +70,7 @@ class Lines:
 
 
 class SoakWorkspace(msgspec.Struct, frozen=True):
-    """The directory that holds the journal, the recipient's files and the recorded results."""
+    """The directory that holds the journal, the provider's files and the recorded results."""
 
     directory: str
 
@@ -111,21 +103,21 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
                 yield from (msgspec.convert(line, Acknowledgement) for line in Lines(path).read())
 
     @property
-    def recipient(self) -> Recipient:
-        return Recipient(self.root, "queryable")
+    def provider(self) -> Provider:
+        return Provider(self.root, "queryable")
 
     def deliver(self, key: Key) -> str:
         random_delay()
-        message = self.recipient.deliver(repr(key))
+        message = self.provider.deliver(repr(key))
         random_delay()
         return message
 
     def find(self, key: Key) -> str | None:
-        return self.recipient.find(repr(key))
+        return self.provider.find(repr(key))
 
     def deliveries(self) -> dict[str, list[str]]:
-        recipient = self.recipient
-        return {key: recipient.messages(key) for key in recipient.known_keys()}
+        provider = self.provider
+        return {key: provider.messages(key) for key in provider.known_keys()}
 
     def intents(self, committed: Committed) -> list[Intent]:
         key = key_of(committed)

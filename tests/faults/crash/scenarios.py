@@ -14,12 +14,12 @@ from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerfo
 from journal._core.removal import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import crash
-from tests.faults.crash.support.recipient import Kind
+from tests.faults.crash.support.provider import Kind
 from tests.faults.crash.support.service import (
     STREAM,
     Delivery,
     Key,
-    RecipientFailure,
+    ProviderFailure,
     Service,
     Workspace,
     key_of,
@@ -83,9 +83,9 @@ def append_all(workspace: Workspace, injector: CrashInjector) -> None:
 
 
 class Settle(msgspec.Struct, frozen=True):
-    """Runs the effect of the first operation, optionally with a recipient failure."""
+    """Runs the effect of the first operation, optionally with a provider failure."""
 
-    failure: RecipientFailure | None = None
+    failure: ProviderFailure | None = None
 
     def __call__(self, workspace: Workspace, injector: CrashInjector) -> None:
         service = Service(workspace, failure=self.failure)
@@ -167,7 +167,7 @@ def resolve_uncertain(workspace: Workspace, injector: CrashInjector) -> None:
         record = j.record(first_key(j))
         if record and record.phase == "uncertain":
             with injector.armed():
-                absent = NotPerformed("the recipient has no record")
+                absent = NotPerformed("the provider has no record")
                 j.resolve(record.key, absent, expected_position=record.position, reason="confirmed by support")
                 workspace.acknowledge("event", key_text(record.key), ["failed", "resolve"])
 

@@ -20,7 +20,8 @@ from typing import Final
 import msgspec
 
 import journal
-from journal import Committed, EffectEvent, EffectRecord
+from journal import Committed
+from journal.values import EffectEvent, EffectRecord
 from tests.faults.crash.roles import SoakWorkspace, run_role
 from tests.faults.crash.support.processes import KILLED, ForkServer, Process, Processes
 from tests.faults.crash.support.service import lmdb_of

@@ -8,9 +8,10 @@ import msgspec
 import pytest
 
 import journal
-from journal import AlreadyCommitted, Committed, CompactedCursorError
+from journal import AlreadyCommitted, Committed
 from journal._core.removal import compaction
 from journal._store import DELETIONS, scan_all
+from journal.errors import CompactedCursorError
 from tests.faults.crash.support.injection import CrashInjector
 from tests.faults.crash.support.processes import Process, Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Delivery, Workspace

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, EffectInFlightError, JournalForkedError
+from journal import Accepted
+from journal.errors import EffectInFlightError, JournalClosedError
 from tests.faults.crash.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import Service, Workspace, key_of
 from tests.faults.crash.support.state import check_all, count, recover
@@ -78,7 +79,7 @@ def settle_on_signal(workspace: Workspace) -> str | None:
 
 
 def test_eight_processes_on_one_key_deliver_once(processes: Processes, workspace: Workspace) -> None:
-    """All callers get the same result, although the recipient does not deduplicate."""
+    """All callers get the same result, although the provider does not deduplicate."""
     callers = start_callers(processes, workspace, CALLERS)
 
     for caller in callers:
@@ -162,9 +163,9 @@ def fork_and_use_inherited_handle(workspace: Workspace) -> list[str]:
 
         def child() -> None:
             for call in CHILD_CALLS.values():
-                with pytest.raises(JournalForkedError) as caught:
+                with pytest.raises(JournalClosedError) as caught:
                     call(j)
-                assert caught.value.pid == os.getppid()
+                assert f"process {os.getppid()} opened it before a fork" in str(caught.value)
 
         assert in_child(child) == 0
         j.append("s", {"by": "parent"}, op_id="after")

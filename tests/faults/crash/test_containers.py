@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from journal import EffectInFlightError, JournalBusyError
+from journal.errors import EffectInFlightError, JournalBusyError
 from tests.faults.crash.support.containers import can_make_containers, in_container, mount_overlay
 from tests.faults.crash.support.injection import PauseInjector, instrument_commits
 from tests.faults.crash.support.processes import KILLED, Processes, receive_from_parent, send_to_parent

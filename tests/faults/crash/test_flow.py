@@ -1,4 +1,4 @@
-"""Kill a process before and after each commit of a schedule, a parent, a limit or a message. The recipient judges."""
+"""Kill a process before and after each commit of a schedule, a parent, a limit or a message. The provider judges."""
 
 import contextlib
 import itertools
@@ -9,7 +9,8 @@ from functools import partial
 
 import pytest
 
-from journal import App, JobInfo, NotPerformed
+from journal import App, NotPerformed
+from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.processes import Processes
 from tests.faults.crash.support.service import Workspace
@@ -26,15 +27,15 @@ class Site(contextlib.AbstractContextManager["Site"]):
     def __init__(self, workspace: Workspace, day: int = 1, *, has_schedule: bool = False) -> None:
         self.day = day
         app = self.app = App(workspace.path, concurrency=1, clock=lambda: (self.day - 1) * 86_400 * 10**9 + 1)
-        recipient, calendar = workspace.recipient("authoritative"), workspace.recipient("queryable")
+        provider, calendar = workspace.provider("authoritative"), workspace.provider("queryable")
 
         def deliver(text: str) -> str:
             calendar.deliver(f"{self.day}/{text}")
-            return recipient.deliver(text)
+            return provider.deliver(text)
 
         def find(text: str) -> str:
             calendar.deliver(f"{self.day}/lookup of {text}")
-            if (message := recipient.find(text)) is None:
+            if (message := provider.find(text)) is None:
                 raise NotPerformed("not found")
             return message
 
@@ -103,12 +104,12 @@ def finish(workspace: Workspace, *days: int) -> dict[str, str]:
 
 
 def delivered(workspace: Workspace) -> list[str]:
-    recipient = workspace.recipient("authoritative")
-    return sorted(key for key in recipient.known_keys() for _ in recipient.messages(key))
+    provider = workspace.provider("authoritative")
+    return sorted(key for key in provider.known_keys() for _ in provider.messages(key))
 
 
 def calls_by_day(workspace: Workspace) -> Counter[str]:
-    calendar = workspace.recipient("queryable")
+    calendar = workspace.provider("queryable")
     return Counter(key.partition("/")[0] for key in calendar.known_keys() for _ in calendar.messages(key))
 
 

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 import journal
-from journal import Accepted, JournalFullError, Signal
+from journal import Accepted, Signal
+from journal.errors import JournalFullError
 from tests.faults.crash.support.lines import append_line, read_lines
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import lmdb_of
@@ -255,5 +256,5 @@ def test_backup_on_a_full_disk_opens_once_there_is_space(processes: Processes, d
     assert processes.run(inspect_journal, disk / "backup", readonly=False) == ([("s", "1")], {}, [])
 
 
-def verify(path: pathlib.Path) -> list[journal.Finding]:
+def verify(path: pathlib.Path) -> list[journal.values.Finding]:
     return list(journal.verify(path))

@@ -1,4 +1,4 @@
-"""Kill a worker, or let another process act, before and after each of its commits. The recipients judge the result."""
+"""Kill a worker, or let another process act, before and after each of its commits. The providers judge the result."""
 
 import pathlib
 from functools import partial
@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
-from journal import JobInfo
 from journal._core.removal import retention
 from journal._storage.lmdb.store import LmdbStore
+from journal.values import JobInfo
 from tests.faults.crash.support.breakpoints import at_each_commit
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.faults.crash.support.processes import KILLED, Processes
@@ -67,7 +67,7 @@ def test_job_killed_at_any_commit_delivers_each_effect_once(
 
 
 @killed_or_resumed
-def test_event_delivered_while_a_job_starts_to_wait_wakes_it(
+def test_message_delivered_while_a_job_starts_to_wait_wakes_it(
     processes: Processes, workspace: Workspace, is_killed: bool
 ) -> None:
     submit(workspace)
@@ -197,5 +197,5 @@ def test_concurrent_workers_of_three_versions_survive_kills(processes: Processes
 
     assert set(exit_codes) - {0} == {KILLED}
     assert [job.status for job in jobs] == ["completed"] * 100
-    for recipient in workspace.recipients():
-        assert {key: recipient.deliveries(key) for key in recipient.known_keys()} == {job.result: 1 for job in jobs}
+    for provider in workspace.providers():
+        assert {key: provider.deliveries(key) for key in provider.known_keys()} == {job.result: 1 for job in jobs}

@@ -7,8 +7,8 @@ import pytest
 
 from tests.faults.crash.matrix import CASES, WINDOWS, Case, Point
 from tests.faults.crash.support.processes import KILLED, Processes, crash
-from tests.faults.crash.support.recipient import KINDS, Kind
-from tests.faults.crash.support.service import RecipientFailure, Service, Workspace
+from tests.faults.crash.support.provider import KINDS, Kind
+from tests.faults.crash.support.service import ProviderFailure, Service, Workspace
 from tests.faults.crash.support.state import check_all, count, recover
 from tests.support.stubs import RecordingLogger
 
@@ -16,7 +16,7 @@ Api = Literal["call", "recover"]
 """Whether the crashing service runs the effect directly or through `recover`."""
 
 
-def serve_until(workspace: Workspace, kind: Kind, point: Point, api: Api, failure: RecipientFailure | None) -> None:
+def serve_until(workspace: Workspace, kind: Kind, point: Point, api: Api, failure: ProviderFailure | None) -> None:
 
     def reach(reached: str) -> None:
         if reached == point:
@@ -39,15 +39,15 @@ def test_recovery_matches_the_crash_matrix(processes: Processes, workspace: Work
     window = WINDOWS[case.window]
     failures = [window.failure, *(None for _ in window.crash_points)]
     for point, failure in zip(window.crash_points, failures, strict=False):
-        process = processes.start(serve_until, workspace, case.recipient, point, api, failure)
+        process = processes.start(serve_until, workspace, case.provider, point, api, failure)
         assert process.wait() == KILLED, process.value()
 
     first_recovery, first = processes.run(recover, workspace)
     second_recovery, second = processes.run(recover, workspace)
 
     ((key, record),) = first.records.items()
-    recipient = workspace.recipient(case.recipient)
-    assert (record.attempts, recipient.requests(key), recipient.deliveries(key)) == (
+    provider = workspace.provider(case.provider)
+    assert (record.attempts, provider.requests(key), provider.deliveries(key)) == (
         case.attempts,
         case.requests,
         case.deliveries,
@@ -61,9 +61,9 @@ def test_recovery_matches_the_crash_matrix(processes: Processes, workspace: Work
         check_all(workspace, recovery, first)
 
 
-def test_matrix_has_every_window_for_every_recipient() -> None:
+def test_matrix_has_every_window_for_every_provider() -> None:
     """Only unreachable combinations are missing."""
-    cells = {(case.window, case.recipient) for case in CASES}
+    cells = {(case.window, case.provider) for case in CASES}
     missing = {(window, kind) for window in WINDOWS for kind in KINDS} - cells
 
     assert missing == {

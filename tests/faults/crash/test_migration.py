@@ -12,11 +12,11 @@ import lmdb
 import pytest
 
 import journal
-from journal import JournalBusyError, UnsupportedFormatError
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate
 from journal._storage.lmdb import vacuum, verify
 from journal._support import files
+from journal.errors import JournalBusyError, UnsupportedFormatError
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.old_jobs import FINISHED
 from tests.support.postgres import sql

@@ -6,7 +6,7 @@ import time
 import pytest
 
 import journal
-from journal import EffectPrunedError
+from journal.errors import EffectPrunedError
 from tests.faults.crash.support.processes import KILLED, Process, Processes, send_to_parent
 from tests.faults.crash.support.service import Workspace, key_text
 
@@ -18,14 +18,14 @@ KILL_DELAY_SECONDS_MAX = 0.1
 
 
 def settle(j: journal.Journal, workspace: Workspace, number: int) -> bool:
-    """Call an effect whose recipient does not deduplicate. Return whether the key was pruned."""
-    recipient = workspace.recipient("queryable")
+    """Call an effect whose provider does not deduplicate. Return whether the key was pruned."""
+    provider = workspace.provider("queryable")
     key = key_text(("k", number))
     try:
         j.effect(
             ("k", number),
-            run=lambda: recipient.deliver(key),
-            reconcile=lambda signal: recipient.find(key),
+            run=lambda: provider.deliver(key),
+            reconcile=lambda signal: provider.find(key),
         )
     except EffectPrunedError:
         return True
@@ -63,9 +63,9 @@ def check(workspace: Workspace) -> list[bool]:
         head, stats = j.head(), j.stats()
         pruned = [settle(j, workspace, number) for number in range(KEYS + 1)]
         assert sum(pruned) == stats.pruned
-        recipient = workspace.recipient("queryable")
+        provider = workspace.provider("queryable")
         for number, is_pruned in enumerate(pruned):
-            deliveries = recipient.deliveries(key_text(("k", number)))
+            deliveries = provider.deliveries(key_text(("k", number)))
             if is_pruned:
                 assert deliveries == 1, number
             else:

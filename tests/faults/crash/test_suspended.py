@@ -19,8 +19,9 @@ import msgspec
 import pytest
 
 import journal
-from journal import Committed, EffectInFlightError, EffectUnresolvedError, JournalBusyError
+from journal import Committed, EffectUnresolvedError
 from journal._storage.lmdb.reader import Snapshot
+from journal.errors import EffectInFlightError, JournalBusyError
 from tests.faults.crash.support.injection import PauseInjector, instrument_commits
 from tests.faults.crash.support.processes import KILLED, Process, Processes, crash, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, key_of, key_text
@@ -113,7 +114,7 @@ def try_all(workspace: Workspace, j: journal.Journal) -> ProbeResults:
 
     def run() -> str:
         runs.append("ran")
-        return workspace.recipient("queryable").deliver(key_text(key))
+        return workspace.provider("queryable").deliver(key_text(key))
 
     def attempt(call: Callable[[], Any]) -> str:
         try:
@@ -135,7 +136,7 @@ def try_all(workspace: Workspace, j: journal.Journal) -> ProbeResults:
     return ProbeResults(
         append=attempt(lambda: j.append(STREAM, Delivery("authoritative"), op_id="tried")),
         effect=attempt(
-            lambda: j.effect(key, run=run, reconcile=lambda _: service.lookup(workspace.recipient("queryable"), key))
+            lambda: j.effect(key, run=run, reconcile=lambda _: service.lookup(workspace.provider("queryable"), key))
         ),
         phase=record.phase if record else None,
         pids=pids,

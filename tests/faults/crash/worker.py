@@ -11,13 +11,13 @@ from typing import get_args
 import journal
 from journal import Committed, EffectFailedError, EffectUnresolvedError, NotPerformed
 from tests.faults.crash.support.processes import send_to_parent
-from tests.faults.crash.support.recipient import KINDS
-from tests.faults.crash.support.service import STREAM, Delivery, RecipientFailure, Service, Workspace
+from tests.faults.crash.support.provider import KINDS
+from tests.faults.crash.support.service import STREAM, Delivery, ProviderFailure, Service, Workspace
 from tests.faults.crash.support.state import CURSOR, GROUP, GROUP_SIZE
 
 THREADS = 4
 ROUNDS_MAX = 100_000  # Bounds the lifetime of an orphaned worker.
-FAILURES: tuple[RecipientFailure, ...] = get_args(RecipientFailure)
+FAILURES: tuple[ProviderFailure, ...] = get_args(ProviderFailure)
 
 
 def work(workspace: Workspace, name: str, seed: int) -> None:
@@ -50,7 +50,7 @@ def run_thread(j: journal.Journal, workspace: Workspace, name: str, rng: random.
         try:
             random_action(j, workspace, f"{name}.{index}", rng, own)
         except (EffectUnresolvedError, EffectFailedError, ConnectionError, NotPerformed):
-            pass  # An injected recipient failure. The next recovery settles the effect.
+            pass  # An injected provider failure. The next recovery settles the effect.
         except BaseException:
             workspace.record_violation(traceback.format_exc())
             raise
@@ -72,7 +72,7 @@ def random_action(
                 own.append(committed)
         case "again" if own:
             again = rng.choice(own)
-            service.append(j, again.operation.recipient, again.op_id)
+            service.append(j, again.operation.provider, again.op_id)
             service.settle(j, again)
         case "other":
             # Another thread or process may be running this effect.

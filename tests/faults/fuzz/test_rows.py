@@ -8,11 +8,12 @@ from typing import Final
 from hypothesis import example, given, strategies as st
 
 import journal
-from journal import CompactedCursorError, EffectPrunedError, Journal, JournalError, UnsupportedFormatError
+from journal import Journal, JournalError
 from journal._core.log.snapshots import read_snapshot
 from journal._core.log.streams import FIRST_EPOCH
 from journal._storage.lmdb.format import HEADER_KEY, OWNERS, log_key, with_checksum
 from journal._store import CURSORS, RESTORED_KEY, identity_key
+from journal.errors import CompactedCursorError, EffectPrunedError, UnsupportedFormatError
 from journal.testing.memory import temporary_directory
 from tests.support.golden import GOLDEN, LONG_KEY, TUPLE_KEY
 from tests.support.lmdb_files import read_rows, write_rows

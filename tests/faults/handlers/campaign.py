@@ -14,7 +14,8 @@ from typing import Final
 
 import msgspec
 
-from journal import App, JobInfo
+from journal import App
+from journal.values import JobInfo
 from tests.faults.handlers.programs import Program, generate
 from tests.faults.handlers.service import Batch, Life
 

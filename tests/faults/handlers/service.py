@@ -44,7 +44,7 @@ class Batch(msgspec.Struct, frozen=True):
 
     @property
     def ledger(self) -> Path:
-        """The recipients' own record. Each line has a job's ID, a site, and "tried" or "performed"."""
+        """The providers' own record. Each line has a job's ID, a site, and "tried" or "performed"."""
         return Path(self.directory, "ledger")
 
     def read_ledger(self) -> Counter[tuple[str, ...]]:
@@ -66,8 +66,8 @@ class Bug(Exception):
     """An exception from a handler's own code."""
 
 
-class Recipients:
-    """The recipients of all effects. Their state survives the process."""
+class Providers:
+    """The providers of all effects. Their state survives the process."""
 
     def __init__(self, batch: Batch, life: Life) -> None:
         self.should_stop = threading.Event()
@@ -121,19 +121,19 @@ class Service:
 
     def __init__(self, batch: Batch, life: Life) -> None:
         self.programs = {str(number): generate(batch.seed, number) for number in batch.numbers}
-        self.recipients = recipients = Recipients(batch, life)
+        self.providers = providers = Providers(batch, life)
         logger = logging.Logger("handlers", logging.ERROR)  # noqa: LOG001 - not part of the hierarchy
         self.app = app = App(
             batch.location, concurrency=len(batch.numbers) + 8, grace=0, wait_timeout=STALL_SECONDS, logger=logger
         )
         self._functions: dict[str, Any] = {}
-        self._declare(app.effect, "send", recipients.perform, permanent=Declined)
-        self._declare(app.effect, "put", partial(recipients.perform, deduplicates=True), idempotent=True)
-        self._declare(app.effect, "notify", recipients.perform, on_uncertain="raise")
-        self._declare(app.effect, "offer", recipients.perform, on_exhausted="raise", retry=Retry(2, initial=0.02))
-        self._declare(app.step, "decide", recipients.decide)
+        self._declare(app.effect, "send", providers.perform, permanent=Declined)
+        self._declare(app.effect, "put", partial(providers.perform, deduplicates=True), idempotent=True)
+        self._declare(app.effect, "notify", providers.perform, on_uncertain="raise")
+        self._declare(app.effect, "offer", providers.perform, on_exhausted="raise", retry=Retry(2, initial=0.02))
+        self._declare(app.step, "decide", providers.decide)
         for name in ("send", "send_async", "offer", "offer_async"):
-            self._functions[name].reconcile(lambda job, site: recipients.look_up(job, site))  # noqa: PLW0108 - named
+            self._functions[name].reconcile(lambda job, site: providers.look_up(job, site))  # noqa: PLW0108 - named
 
         @app.handler(retry=RETRY)
         def child(origin: tuple[str, str]) -> None:
@@ -171,7 +171,7 @@ class Service:
 
     def _load(self, job: str) -> Any:
         def raise_once(site: str) -> None:
-            if self.recipients.note(job, site, "tried") == 1:
+            if self.providers.note(job, site, "tried") == 1:
                 raise Bug
 
         names = {
@@ -200,7 +200,7 @@ class Service:
         random.shuffle(deliveries)
         seen, changed_at = None, time.monotonic()
         with self.app.worker():
-            while not self.recipients.should_stop.wait(0.2) and time.monotonic() < changed_at + HUNG_SECONDS:
+            while not self.providers.should_stop.wait(0.2) and time.monotonic() < changed_at + HUNG_SECONDS:
                 for _ in range(min(len(deliveries), 1 + len(self.programs) // 50)):
                     deliveries.pop()()
                 head = self.app.journal.head()

@@ -9,7 +9,7 @@ from typing import Any
 
 import journal
 from tests.support.postgres import sql
-from tests.support.recipient import FileRecipient
+from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 IS_FULL = os.environ.get("JOURNAL_POSTGRES_FAULTS") == "full"
@@ -17,8 +17,8 @@ IS_FULL = os.environ.get("JOURNAL_POSTGRES_FAULTS") == "full"
 Open = Callable[..., journal.Journal]
 
 
-class Recipient(FileRecipient):
-    """An authoritative recipient: a lookup that finds nothing raises `NotPerformed`."""
+class Provider(FileProvider):
+    """An authoritative provider: a lookup that finds nothing raises `NotPerformed`."""
 
     def look_up(self, key: str) -> int:
         if (proof := self.find(key)) is None:
@@ -37,10 +37,10 @@ class Recipient(FileRecipient):
 class Audit:
     """Follows the log through a read-only handle while a test runs."""
 
-    def __init__(self, url: str, recipient: Recipient) -> None:
+    def __init__(self, url: str, provider: Provider) -> None:
         self._journal = journal.open(url, readonly=True, wait_timeout=TIMEOUT_SECONDS)
-        self._recipient = recipient
-        self._seen: list[journal.LogEntry] = []
+        self._provider = provider
+        self._seen: list[journal.values.LogEntry] = []
         self._stopped = threading.Event()
         self._tail = BackgroundCall(self._follow)
 
@@ -54,7 +54,7 @@ class Audit:
         """Assert that exactly these keys were delivered, once each, and that the log is intact and was read in full."""
         self._stopped.set()
         self._tail.result()
-        received = self._recipient.received()
+        received = self._provider.received()
         assert [key for key, _ in received] == sorted(keys)
         for record in self._journal.effects(phase="accepted"):
             assert (record.key if isinstance(record.key, str) else record.key[-1], record.proof) in received

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from tests.faults.postgres.audit import Audit, Open, Recipient
+from tests.faults.postgres.audit import Audit, Open, Provider
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
 from tests.support.threads import TIMEOUT_SECONDS
@@ -40,12 +40,12 @@ def open_journal(cluster: Cluster) -> Iterator[Open]:
 
 
 @pytest.fixture
-def recipient(tmp_path: Path) -> Recipient:
-    (path := tmp_path / "recipient").touch()
-    return Recipient(path)
+def provider(tmp_path: Path) -> Provider:
+    (path := tmp_path / "provider").touch()
+    return Provider(path)
 
 
 @pytest.fixture
-def audit(cluster: Cluster, recipient: Recipient) -> Iterator[Audit]:
-    with contextlib.closing(Audit(cluster.url, recipient)) as audit:
+def audit(cluster: Cluster, provider: Provider) -> Iterator[Audit]:
+    with contextlib.closing(Audit(cluster.url, provider)) as audit:
         yield audit

@@ -19,7 +19,7 @@ import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.processes import Child, receive_from_parent, send_to_parent
-from tests.faults.postgres.audit import Recipient
+from tests.faults.postgres.audit import Provider
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
@@ -28,14 +28,14 @@ RUN_TIMEOUT, GRACE = 600, 60
 CLONE_NEWNET = 0x4000_0000
 
 
-def race(url: str, recipient: Recipient) -> list[tuple[int, int]]:
+def race(url: str, provider: Provider) -> list[tuple[int, int]]:
     """Append and deliver "0", "1", ... until a message arrives. Return the acknowledged positions and proofs."""
     results: list[tuple[int, int]] = []
     with journal.open(url, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n")) as j:
         send_to_parent("opened")
         while not Child.channel.poll():
             key = str(len(results))
-            results.append((j.append("s", {"n": 1}, op_id=key).position, recipient.effect(j, key).proof))
+            results.append((j.append("s", {"n": 1}, op_id=key).position, provider.effect(j, key).proof))
     receive_from_parent()
     return results
 
@@ -56,22 +56,22 @@ def outcome_of(call: Callable[[], Any]) -> str:
         return error.reason
 
 
-def ask_an_hour_ahead(url: str, recipient: Recipient, key: str) -> str:
+def ask_an_hour_ahead(url: str, provider: Provider, key: str) -> str:
     with open_remotely(url, 1) as j:
-        return outcome_of(lambda: recipient.effect(j, key))
+        return outcome_of(lambda: provider.effect(j, key))
 
 
-def own(url: str, recipient: Recipient, keys: list[str]) -> None:
+def own(url: str, provider: Provider, keys: list[str]) -> None:
     """Start an effect for each key of test_owners.py. Finish them at the first message, and close at the second."""
     barrier = threading.Barrier(len(keys) + 1)
 
     def run(key: str) -> int:
-        proof = recipient.deliver(key) if key.startswith("proof") else None
+        proof = provider.deliver(key) if key.startswith("proof") else None
         barrier.wait()
         barrier.wait()
         if proof is None and key.endswith("expired"):
-            raise NotPerformed("the recipient enforces the deadline")
-        return proof or recipient.deliver(key)
+            raise NotPerformed("the provider enforces the deadline")
+        return proof or provider.deliver(key)
 
     with open_remotely(url, -1) as j:
 
@@ -94,7 +94,7 @@ def unshare_network() -> None:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
 
 
-def mail_app(url: str, recipient: Recipient, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any]:
+def mail_app(url: str, provider: Provider, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any]:
     """Return an app and its handler, which sends two mails. The jobs "sent" and "unsent" call `pause` in the first."""
     app = journal.App(url, concurrency=2, run_timeout=4, grace=2, wait_timeout=5)
 
@@ -103,13 +103,13 @@ def mail_app(url: str, recipient: Recipient, pause: Callable[[], object] = lambd
         if key == "unsent/1":
             pause()
         if time.time_ns() >= (journal.current_attempt().not_after or 0):
-            raise NotPerformed("the recipient enforces the deadline")
-        proof = recipient.deliver(key)
+            raise NotPerformed("the provider enforces the deadline")
+        proof = provider.deliver(key)
         if key == "sent/1":
             pause()
         return proof
 
-    mail.reconcile(recipient.look_up)
+    mail.reconcile(provider.look_up)
 
     @app.handler("orders")
     def notify(name: str) -> list[int]:
@@ -118,7 +118,7 @@ def mail_app(url: str, recipient: Recipient, pause: Callable[[], object] = lambd
     return app, notify
 
 
-def work(url: str, recipient: Recipient, *, pauses: bool) -> None:
+def work(url: str, provider: Provider, *, pauses: bool) -> None:
     """Run a worker in a new network namespace. Messages start it, end its pause if it has one, and stop it."""
     unshare_network()
     send_to_parent("isolated")
@@ -130,7 +130,7 @@ def work(url: str, recipient: Recipient, *, pauses: bool) -> None:
             paused.release()
             resumed.wait()
 
-    app, _ = mail_app(url, recipient, pause)
+    app, _ = mail_app(url, provider, pause)
     receive_from_parent()
     with contextlib.closing(app), app.worker():
         if pauses:
@@ -143,25 +143,25 @@ def work(url: str, recipient: Recipient, *, pauses: bool) -> None:
         receive_from_parent()
 
 
-def fork_in_effect(url: str, recipient: Recipient) -> int:
+def fork_in_effect(url: str, provider: Provider) -> int:
     """Fork inside `run`, and use the journal in both processes. Return the number of connections that the parent made."""
     warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)
     import_postgres("owners").HEARTBEAT_SECONDS = 3_600
     factory = mock.Mock(side_effect=lambda: connect(url))
 
     def in_child() -> None:
-        with pytest.raises(journal.JournalForkedError):
+        with pytest.raises(journal.errors.JournalClosedError):
             j.head()
         with journal.open(url, wait_timeout=0) as reopened:
-            with pytest.raises(journal.EffectInFlightError):
-                recipient.effect(reopened, "parent")
-            recipient.effect(reopened, "child")
+            with pytest.raises(journal.errors.EffectInFlightError):
+                provider.effect(reopened, "parent")
+            provider.effect(reopened, "child")
 
     def run() -> int:
         (child := multiprocessing.get_context("fork").Process(target=in_child)).start()
         child.join()
         assert child.exitcode == 0
-        return recipient.deliver("parent")
+        return provider.deliver("parent")
 
     with journal.open(url, connect=factory) as j:
         j.effect("parent", run=run)

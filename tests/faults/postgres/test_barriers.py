@@ -14,18 +14,13 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    Accepted,
-    App,
-    Journal,
-    JournalUnavailableError,
-    SequenceConflictError,
-)
+from journal import Accepted, App, Journal, SequenceConflictError
 from journal._codec.keys import encode_key
 from journal._format.records import CursorRow, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
-from tests.faults.postgres.audit import IS_FULL, Open, Recipient, wait_for_row
+from journal.errors import JournalUnavailableError
+from tests.faults.postgres.audit import IS_FULL, Open, Provider, wait_for_row
 from tests.faults.postgres.network import Proxy, Stall
 from tests.support.journals import leave_open, sum_reducer
 from tests.support.postgres import Cluster, connect, sql
@@ -141,16 +136,16 @@ def test_observed_commit_survives_a_crash(
 
 @pytest.mark.parametrize("has_barrier", [True, False], ids=["intact", "control"])
 def test_crash_repeats_no_effect_with_synchronous_commit_off(
-    cluster: Cluster, open_journal: Open, recipient: Recipient, has_barrier: bool
+    cluster: Cluster, open_journal: Open, provider: Provider, has_barrier: bool
 ) -> None:
     if not has_barrier:
         remove_barrier(cluster, "commit_v3")
     sql(cluster.url, "ALTER DATABASE postgres SET synchronous_commit = off")
     with open_journal() as j, crash_afterwards(cluster):
-        recipient.effect(j, "k")
+        provider.effect(j, "k")
 
-    assert recipient.effect(open_journal(), "k").via == "run"
-    assert len(recipient.deliveries("k")) == (1 if has_barrier else 2)
+    assert provider.effect(open_journal(), "k").via == "run"
+    assert len(provider.deliveries("k")) == (1 if has_barrier else 2)
 
 
 def test_state_that_a_hook_saw_before_a_crash_is_discarded(

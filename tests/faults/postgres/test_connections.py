@@ -8,14 +8,12 @@ import time
 
 import pytest
 
-from journal import (
-    Accepted,
-    JournalUnavailableError,
-)
+from journal import Accepted
 from journal._runtime.handle import import_postgres
+from journal.errors import JournalUnavailableError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import IS_FULL, Audit, Open, Recipient, eventually
+from tests.faults.postgres.audit import IS_FULL, Audit, Open, Provider, eventually
 from tests.faults.postgres.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.journals import leave_open, phases, sum_reducer
 from tests.support.postgres import Cluster, connect
@@ -26,7 +24,7 @@ from tests.support.threads import BackgroundCall, wait_for, wait_until
     "message,fault", [*itertools.product(["request", "reply"], ["delay", "cut"]), ("request", "after-resend")]
 )
 def test_interrupted_commit_is_applied_once_and_blocks_no_other_host(
-    *, proxy: Proxy, open_journal: Open, recipient: Recipient, audit: Audit, message: str, fault: str
+    *, proxy: Proxy, open_journal: Open, provider: Provider, audit: Audit, message: str, fault: str
 ) -> None:
     j, other = open_journal(proxy.url), open_journal()
     keys: list[str] = []
@@ -34,7 +32,7 @@ def test_interrupted_commit_is_applied_once_and_blocks_no_other_host(
     def interrupt(offset: int, skip: int = 0) -> int:
         keys.append(key := f"{len(keys):04}")
         stall = proxy.stall = Stall(message, offset, skip)
-        call = BackgroundCall(lambda: recipient.effect(j, key))
+        call = BackgroundCall(lambda: provider.effect(j, key))
         wait_for(stall.reached)
         if message == "request" and offset in range(-SYNC_BYTES, 0):  # The server commits without the Sync message.
             eventually(lambda: len(other.history(key)) > skip)
@@ -81,7 +79,7 @@ def test_abandoned_intent_does_not_block_its_key(
     cluster: Cluster,
     proxy: Proxy,
     open_journal: Open,
-    recipient: Recipient,
+    provider: Provider,
     arrives_first: bool,
     is_retry: bool,
     monkeypatch: pytest.MonkeyPatch,
@@ -91,7 +89,7 @@ def test_abandoned_intent_does_not_block_its_key(
     if is_retry:
         leave_open(j, "k")
     stall = proxy.stall = Stall("request", 0, skip=is_retry)
-    call = BackgroundCall(lambda: recipient.effect(j, "k"))
+    call = BackgroundCall(lambda: provider.effect(j, "k"))
     wait_for(stall.reached)
     proxy.redirect(None)
     assert isinstance(error := call.error(), JournalUnavailableError)
@@ -103,24 +101,24 @@ def test_abandoned_intent_does_not_block_its_key(
     wait_for(stall.disconnected)
     proxy.redirect(cluster.port)
 
-    assert recipient.received() == []
-    assert recipient.effect(other := open_journal(), "k").via == "run"
+    assert provider.received() == []
+    assert provider.effect(other := open_journal(), "k").via == "run"
     assert phases(other, "k").count("intent") == 1 + is_retry + arrives_first
     assert list(other.verify()) == []
 
 
-def wait_for_delivery(recipient: Recipient) -> None:
-    size = recipient.path.stat().st_size
-    wait_until(lambda: recipient.path.stat().st_size > size)
+def wait_for_delivery(provider: Provider) -> None:
+    size = provider.path.stat().st_size
+    wait_until(lambda: provider.path.stat().st_size > size)
 
 
 def test_suspended_client_blocks_no_other_host(
-    cluster: Cluster, processes: Processes, open_journal: Open, recipient: Recipient, audit: Audit
+    cluster: Cluster, processes: Processes, open_journal: Open, provider: Provider, audit: Audit
 ) -> None:
-    j, child = open_journal(state=sum_reducer("n")), processes.start(hosts.race, cluster.url, recipient)
+    j, child = open_journal(state=sum_reducer("n")), processes.start(hosts.race, cluster.url, provider)
     stops = 200 if IS_FULL else 15
     for number in range(stops):
-        wait_for_delivery(recipient)
+        wait_for_delivery(provider)
         time.sleep(random.uniform(0, 0.01))
         child.stop()
         j.append("s", {"n": 1}, op_id=f"other-{number}")
@@ -133,16 +131,16 @@ def test_suspended_client_blocks_no_other_host(
 
 @pytest.mark.parametrize("route", ["direct", "pgbouncer"])
 def test_racing_processes_run_each_effect_once_through_kills_and_crashes(
-    cluster: Cluster, processes: Processes, open_journal: Open, recipient: Recipient, route: str
+    cluster: Cluster, processes: Processes, open_journal: Open, provider: Provider, route: str
 ) -> None:
     crashes, kills_per_crash = (20, 50) if IS_FULL else (2, 15)
     kill = "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'effect-journal'"
     kills = 0
     with (
         pgbouncer(cluster) if route == "pgbouncer" else contextlib.nullcontext(cluster.url) as url,
-        contextlib.closing(Audit(url, recipient)) as audit,
+        contextlib.closing(Audit(url, provider)) as audit,
     ):
-        children = [processes.start(hosts.race, url, recipient) for _ in range(4)]
+        children = [processes.start(hosts.race, url, provider) for _ in range(4)]
         for child in children:
             child.receive()
         for _ in range(crashes):
@@ -151,18 +149,18 @@ def test_racing_processes_run_each_effect_once_through_kills_and_crashes(
                 while len(killed) < kills_per_crash:
                     time.sleep(random.uniform(0, 0.03))
                     killed |= {pid for pid, was_killed in connection.execute(kill) if was_killed}
-                    wait_for_delivery(recipient)
+                    wait_for_delivery(provider)
             kills += len(killed)
             cluster.stop()
             cluster.start()
-            wait_for_delivery(recipient)
+            wait_for_delivery(provider)
         for child in children:
             if not child.exits_within(0):
                 child.send("stop")
         results = [child.value() for child in children]
         audit.check(map(str, range(count := max(map(len, results)))))
 
-    j, proofs = open_journal(state=sum_reducer("n")), dict(recipient.received())
+    j, proofs = open_journal(state=sum_reducer("n")), dict(provider.received())
     stored = [(operation.position, proofs[operation.op_id]) for operation in j.read("s")]
     assert results == [stored[: len(result)] for result in results]
     assert (j.head(), j.load("s").state.n) == (3 * count, count)

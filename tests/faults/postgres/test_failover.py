@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from journal import JournalClosedError
 from journal._runtime.handle import import_postgres
+from journal.errors import JournalClosedError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Open, Recipient, wait_for_row
+from tests.faults.postgres.audit import Open, Provider, wait_for_row
 from tests.faults.postgres.network import Proxy
 from tests.support.journals import leave_open, phases
 from tests.support.postgres import Cluster, run, sql
@@ -74,15 +74,15 @@ def test_lost_history_is_detected_and_repeats_no_effect(
     proxy: Proxy,
     copy_server: Callable[[str], Restore],
     open_journal: Open,
-    recipient: Recipient,
+    provider: Provider,
     method: str,
     handle: str,
     failover: str,
 ) -> None:
     j, reader = open_journal(proxy.url, failover=failover), open_journal(proxy.url, readonly=True)
-    recipient.effect(j, "kept")
+    provider.effect(j, "kept")
     restore = copy_server(method)
-    recipient.effect(j, "lost")
+    provider.effect(j, "lost")
     cursor = reader.head()
     if handle == "new":
         j.close()
@@ -90,32 +90,32 @@ def test_lost_history_is_detected_and_repeats_no_effect(
     if handle == "new":
         j = open_journal(proxy.url)
 
-    outcomes = [hosts.outcome_of(partial(recipient.effect, j, key)) for key in ("lost", "kept", "new")]
+    outcomes = [hosts.outcome_of(partial(provider.effect, j, key)) for key in ("lost", "kept", "new")]
     assert outcomes == ["reconcile", "run", "restored"]
     j.confirm_restored()
-    recipient.effect(j, "new")
+    provider.effect(j, "new")
 
-    assert [key for key, _ in recipient.received()] == ["kept", "lost", "new"]
+    assert [key for key, _ in provider.received()] == ["kept", "lost", "new"]
     assert list(j.verify()) == []
     with pytest.raises(JournalClosedError, match="lost commits"):
         list(reader.log(after=cursor))
 
 
 def test_success_is_recorded_if_a_failover_lost_its_intent(
-    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open, recipient: Recipient
+    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open, provider: Provider
 ) -> None:
     j, restore = open_journal(proxy.url), copy_server("replica")
     leave_open(j, "k")
 
     def deliver() -> int:
         restore()
-        return recipient.deliver("k")
+        return provider.deliver("k")
 
-    outcome = hosts.outcome_of(lambda: j.effect("k", run=deliver, reconcile=lambda _: recipient.look_up("k")))
+    outcome = hosts.outcome_of(lambda: j.effect("k", run=deliver, reconcile=lambda _: provider.look_up("k")))
     j.confirm_restored()
-    recipient.effect(j, "k")
+    provider.effect(j, "k")
 
-    assert (len(recipient.deliveries("k")), outcome) == (1, "run")
+    assert (len(provider.deliveries("k")), outcome) == (1, "run")
     assert list(j.verify()) == []
 
 
@@ -123,12 +123,12 @@ def test_owner_releases_an_intent_if_a_failover_lost_its_outcome(
     proxy: Proxy,
     copy_server: Callable[[str], Restore],
     open_journal: Open,
-    recipient: Recipient,
+    provider: Provider,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", 0.2)
     j = open_journal(proxy.url)
-    stubs = {key: BlockingStub(partial(recipient.deliver, key)) for key in ("active", "done")}
+    stubs = {key: BlockingStub(partial(provider.deliver, key)) for key in ("active", "done")}
     calls = {key: BackgroundCall(partial(j.effect, key, run=stub)) for key, stub in stubs.items()}
     for stub in stubs.values():
         stub.wait_until_entered()
@@ -138,7 +138,7 @@ def test_owner_releases_an_intent_if_a_failover_lost_its_outcome(
     restore()
 
     try:
-        assert recipient.effect(open_journal(proxy.url), "done").via == "reconcile"
+        assert provider.effect(open_journal(proxy.url), "done").via == "reconcile"
     finally:
         stubs["active"].open()
     assert hosts.outcome_of(calls["active"].result) == "run"
@@ -182,19 +182,19 @@ def test_job_that_runs_through_a_failover_loses_no_child_and_no_message(
 
 
 def test_effect_does_not_run_until_the_synchronous_standby_has_its_intent(
-    cluster: Cluster, new_cluster: Callable[..., Cluster], proxy: Proxy, open_journal: Open, recipient: Recipient
+    cluster: Cluster, new_cluster: Callable[..., Cluster], proxy: Proxy, open_journal: Open, provider: Provider
 ) -> None:
     """A cancelled wait returns success with a warning, which these settings hide."""
     j = open_journal(proxy.url, failover="lossless")
     (standby := new_cluster(standby_of=cluster)).stop()
     cluster.stop()
     cluster.start(synchronous_standby_names="*", synchronous_commit="local", client_min_messages="error")
-    call = BackgroundCall(lambda: recipient.effect(j, "k"))
+    call = BackgroundCall(lambda: provider.effect(j, "k"))
     pid = 0
     for function in ("pg_cancel_backend", "pg_terminate_backend", "abs"):  # The last one only waits for the resend.
         waiting = f"FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ 'commit_v' AND pid <> {pid}"
         pid, _ = wait_for_row(cluster.url, f"SELECT pid, {function}(pid) {waiting}")
-    assert recipient.received() == []
+    assert provider.received() == []
 
     standby.start()
     outcome = call.result()
@@ -202,5 +202,5 @@ def test_effect_does_not_run_until_the_synchronous_standby_has_its_intent(
     standby.promote()
     proxy.redirect(standby.port)
 
-    assert (recipient.effect(j, "k"), j.restored(), len(recipient.received())) == (outcome, None, 1)
+    assert (provider.effect(j, "k"), j.restored(), len(provider.received())) == (outcome, None, 1)
     assert list(j.verify()) == []

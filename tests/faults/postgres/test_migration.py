@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal import JournalBusyError
 from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
+from journal.errors import JournalBusyError
 from tests.support.cli import run
 from tests.support.migration import load_dump
 from tests.support.postgres import Cluster, connect, sql

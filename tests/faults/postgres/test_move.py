@@ -47,7 +47,7 @@ def contents(location: str | Path) -> list[Any]:
 
 def is_writable(location: str, journal_id: str) -> bool:
     with (
-        contextlib.suppress(FileNotFoundError, journal.JournalUnavailableError),
+        contextlib.suppress(FileNotFoundError, journal.errors.JournalUnavailableError),
         journal.open(location, create=False) as j,
     ):
         return j.journal_id == journal_id
@@ -97,7 +97,7 @@ def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) ->
     source, target = new_pair()
     with journal.open(source, state=COUNT) as j:
         *old, _ = j.append_all("many", [(name, 1) for name in "abcd"])
-    with in_use(source), pytest.raises(journal.JournalBusyError):
+    with in_use(source), pytest.raises(journal.errors.JournalBusyError):
         move(source, target)
     with journal.open(source) as j:
         rows = [(identity_key("many", 1, each.op_id), None) for each in old]
@@ -116,9 +116,9 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
     source, target = new_pair()
     with journal.open(source, state=COUNT) as j:
         j.append_all("many", [(str(n), n) for n in range(2_100)])
-    with in_use(source), pytest.raises(journal.JournalBusyError):
+    with in_use(source), pytest.raises(journal.errors.JournalBusyError):
         move(source, target)
-    with pytest.raises(journal.JournalUnavailableError, match="incomplete copy"):
+    with pytest.raises(journal.errors.JournalUnavailableError, match="incomplete copy"):
         journal.open(target)
     with journal.open(source, state=COUNT) as j:
         j.compact("orders", 1)
@@ -128,7 +128,7 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
     move(source, target)
     assert contents(target) == expected
     with journal.open(target) as j:
-        with pytest.raises(journal.EffectPrunedError):
+        with pytest.raises(journal.errors.EffectPrunedError):
             j.effect(("mail", 1), run=lambda: "again")
         assert j.append("orders", {}, op_id="next").sequence == 3
         assert list(j.verify()) == []
@@ -164,7 +164,7 @@ def test_owner_that_died_before_the_move_counts_as_ended(new_pair: Any) -> None:
 def test_sealed_source_yields_only_a_restored_journal(new_pair: Any) -> None:
     (source, target), (other, elsewhere) = new_pair(), new_pair()
     move(source, target)
-    with pytest.raises(journal.JournalUnavailableError, match="was moved to"):
+    with pytest.raises(journal.errors.JournalUnavailableError, match="was moved to"):
         move(source, elsewhere)
     for pair in ((other, target), (target, source)):
         with pytest.raises(FileExistsError):
@@ -185,7 +185,7 @@ def test_overtaken_move_cannot_change_the_active_target(new_postgres_url: Any) -
 
     source, target = new_postgres_url(), new_postgres_url()
     journal.open(source).close()
-    with pytest.raises(journal.JournalBusyError, match="taken over"):
+    with pytest.raises(journal.errors.JournalBusyError, match="taken over"):
         move(source, target, progress)
     assert sql(target, "SELECT op_id FROM operations") == [("kept",)]
 
@@ -194,7 +194,7 @@ def test_corrupt_source_is_not_sealed(postgres_url: str, tmp_path: Path) -> None
     with journal.open(postgres_url) as j:
         fill(j)
     sql(postgres_url, "DELETE FROM map WHERE position = 4")
-    with pytest.raises(journal.CorruptRecordError):
+    with pytest.raises(journal.errors.CorruptRecordError):
         move(postgres_url, tmp_path)
     assert is_writable(postgres_url, j.journal_id)
 
@@ -205,7 +205,7 @@ def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> No
     with journal.open(source, readonly=True) as j, connect(source) as early, connect(source) as stale:
         stale.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         j.enqueue(early, "s", 1, op_id="early")
-        with pytest.raises(journal.JournalBusyError, match="open transaction"):
+        with pytest.raises(journal.errors.JournalBusyError, match="open transaction"):
             move(source, tmp_path)
         early.commit()
         move(source, tmp_path)
@@ -267,6 +267,6 @@ def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_
     with journal.open(postgres_url) as j:
         with connect(postgres_url) as connection:
             j.enqueue(connection, "orders", 7, op_id="7")
-            with pytest.raises(journal.JournalBusyError):
+            with pytest.raises(journal.errors.JournalBusyError):
                 move(tmp_path / "source", postgres_url)
         assert j.drain() == 1

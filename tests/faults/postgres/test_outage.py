@@ -13,7 +13,7 @@ import journal
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
-from tests.faults.postgres.audit import IS_FULL, Recipient, eventually
+from tests.faults.postgres.audit import IS_FULL, Provider, eventually
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
 
@@ -21,18 +21,18 @@ HOSTS, SLOTS = 3, 8
 OUTAGE_SECONDS, SILENCE_SECONDS = (60, 20) if IS_FULL else (4, 2)
 
 
-def mail_app(url: str, recipient: Recipient, pause: Callable[[int], object]) -> tuple[journal.App, Any]:
+def mail_app(url: str, provider: Provider, pause: Callable[[int], object]) -> tuple[journal.App, Any]:
     app = journal.App(url, concurrency=SLOTS, wait_timeout=1.5 * SILENCE_SECONDS)
 
     @app.effect
     def mail(number: int) -> int:
         pause(number)
-        return recipient.deliver(str(number))
+        return provider.deliver(str(number))
 
     return app, app.handler(name="notify")(lambda number: mail(number))  # noqa: PLW0108 - a handler, not an effect
 
 
-def work(url: str, recipient: Recipient) -> None:
+def work(url: str, provider: Provider) -> None:
     """Run a worker on a host of its own. Messages let the even mails end, let the odd ones end, and stop it."""
     mock.patch.object(socket, "gethostname", return_value=f"host-{os.getpid()}").start()
     import_postgres("owners").HEARTBEAT_SECONDS = SILENCE_SECONDS / 4
@@ -42,7 +42,7 @@ def work(url: str, recipient: Recipient) -> None:
         started.release()
         gates[number % 2].wait()
 
-    app, _ = mail_app(url, recipient, pause)
+    app, _ = mail_app(url, provider, pause)
     with contextlib.closing(app), app.worker():
         for _ in range(SLOTS):
             started.acquire()
@@ -54,13 +54,13 @@ def work(url: str, recipient: Recipient) -> None:
 
 
 def test_outage_with_effects_in_progress_needs_no_operator(
-    cluster: Cluster, proxy: Proxy, processes: Processes, recipient: Recipient
+    cluster: Cluster, proxy: Proxy, processes: Processes, provider: Provider
 ) -> None:
     """Half of the effects end during the outage, and the others a silence period after it."""
-    app, notify = mail_app(cluster.url, recipient, lambda _: None)
+    app, notify = mail_app(cluster.url, provider, lambda _: None)
     with contextlib.closing(app):
         jobs = notify.submit_all((str(number), number) for number in range(HOSTS * SLOTS))
-        workers = [processes.start(work, proxy.url, recipient) for _ in range(HOSTS)]
+        workers = [processes.start(work, proxy.url, provider) for _ in range(HOSTS)]
         for worker in workers:
             worker.receive()
         sql(cluster.url, f"UPDATE header SET silent_after = '{SILENCE_SECONDS} seconds'")
@@ -77,7 +77,7 @@ def test_outage_with_effects_in_progress_needs_no_operator(
             worker.send("stop")
             worker.value()
 
-        assert [key for key, _ in recipient.received()] == sorted(job.id for job in jobs)
+        assert [key for key, _ in provider.received()] == sorted(job.id for job in jobs)
         assert not Admin(app.journal).status().needs_operator
         assert list(app.journal.verify()) == []
         if IS_FULL:  # With the short period, a slow machine can make a worker silent until its success arrives.

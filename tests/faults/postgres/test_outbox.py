@@ -104,19 +104,19 @@ def test_compact_and_save_cursor_cannot_both_succeed(
         client = vars(slow._store)["client"]
         execute = client.execute
         monkeypatch.setattr(client, "execute", overtaken)
-        with pytest.raises((journal.InvalidCompactionError, journal.CompactedCursorError)):
+        with pytest.raises((journal.errors.InvalidCompactionError, journal.errors.CompactedCursorError)):
             calls.pop(loser)(slow)
         assert (fast.floor("s"), len(fast.cursors())) == ((0, 1) if loser == "compact" else (1, 0))
 
 
 WORKER = """
 import signal, sys, journal
-url, recipient, name = sys.argv[1:]
+url, provider, name = sys.argv[1:]
 app = journal.App(url)
 
 @app.effect(once_per=lambda what: what)
 def send(what: str) -> None:
-    with open(recipient, "a") as file:
+    with open(provider, "a") as file:
         print(what, name, file=file)
 
 @app.handler("orders")
@@ -135,7 +135,7 @@ app.close()
 
 
 def test_job_of_a_frozen_worker_is_taken_over_once_it_is_silent(postgres_url: str, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", WORKER, postgres_url, str(tmp_path / "recipient")]
+    command = [sys.executable, "-c", WORKER, postgres_url, str(tmp_path / "provider")]
     with subprocess.Popen([*command, "frozen"], stdout=subprocess.PIPE) as frozen:
         try:
             assert os.WIFSTOPPED(os.waitpid(frozen.pid, os.WUNTRACED)[1])
@@ -146,5 +146,5 @@ def test_job_of_a_frozen_worker_is_taken_over_once_it_is_silent(postgres_url: st
         finally:
             frozen.send_signal(signal.SIGCONT)
         assert frozen.communicate()[0] == b"completed rescuer\n"
-    assert (tmp_path / "recipient").read_text() == "charge frozen\nmail rescuer\n"
+    assert (tmp_path / "provider").read_text() == "charge frozen\nmail rescuer\n"
     assert list(journal.verify(postgres_url)) == []

@@ -10,13 +10,11 @@ from typing import Any
 
 import pytest
 
-from journal import (
-    EffectInFlightError,
-    Journal,
-)
+from journal import Journal
+from journal.errors import EffectInFlightError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Audit, Open, Recipient
+from tests.faults.postgres.audit import Audit, Open, Provider
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
@@ -50,7 +48,7 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
     proxy: Proxy,
     processes: Processes,
     open_journal: Open,
-    recipient: Recipient,
+    provider: Provider,
     audit: Audit,
     fault: str,
 ) -> None:
@@ -61,14 +59,14 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
     def call(key: str) -> Any:
         nonlocal now
         now = j.history(key)[0].at + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9 - key.endswith("early")
-        return j.effect(key, run=lambda: recipient.deliver(key), reconcile=reconcile)
+        return j.effect(key, run=lambda: provider.deliver(key), reconcile=reconcile)
 
     def reconcile(signal: Any) -> int | None:
         nonlocal now
         now += 3_600 * 10**9
-        return recipient.find(signal.key) if signal.key.startswith("none") else recipient.look_up(signal.key)
+        return provider.find(signal.key) if signal.key.startswith("none") else provider.look_up(signal.key)
 
-    owner = processes.start(hosts.own, proxy.url, recipient, list(OUTCOMES))
+    owner = processes.start(hosts.own, proxy.url, provider, list(OUTCOMES))
     owner.receive()
     faults: dict[str, Callable[[], object]] = {
         "suspended": owner.stop,
@@ -80,12 +78,12 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
         call("not-performed/expired")
     sql(cluster.url, "UPDATE header SET silent_after = '0'")
 
-    assert processes.run(hosts.ask_an_hour_ahead, cluster.url, recipient, "not-performed/early") == "too-early"
+    assert processes.run(hosts.ask_an_hour_ahead, cluster.url, provider, "not-performed/early") == "too-early"
     assert {key: hosts.outcome_of(partial(call, key)) for key in OUTCOMES} == OUTCOMES
 
     if fault == "killed":  # Its requests were still in transit.
         for key in [*STILL_OPEN, "none/unlimited"]:
-            recipient.deliver(key)
+            provider.deliver(key)
     else:
         owner.resume()
         owner.send("finish")
@@ -106,7 +104,7 @@ def configure_network(pid: int, command: str, script: str) -> None:
 
 @pytest.mark.needs("root")
 def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
-    cluster: Cluster, processes: Processes, recipient: Recipient
+    cluster: Cluster, processes: Processes, provider: Provider
 ) -> None:
     """The server and three workers each have a network namespace. The test itself uses a Unix socket."""
     if BackgroundCall(hosts.unshare_network).join().raised or not (shutil.which("ip") and shutil.which("nft")):
@@ -124,7 +122,7 @@ def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
     workers = []
     for n in range(3):
         url = cluster.url.replace("127.0.0.1", f"10.0.{n}.1")
-        workers.append(worker := processes.start(hosts.work, url, recipient, pauses=n == 0))
+        workers.append(worker := processes.start(hosts.work, url, provider, pauses=n == 0))
         worker.receive()
         configure_network(server, "ip -batch", f"link add name eth{n} type veth peer name eth{n} netns {worker.pid}\n")
         for pid, address in ((server, f"10.0.{n}.1"), (worker.pid, f"10.0.{n}.2")):
@@ -133,8 +131,8 @@ def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
     pids = {worker.pid for worker in others}
 
     url = f"postgresql://postgres@/postgres?host={cluster.directory}&port={cluster.port}"
-    app, handler = hosts.mail_app(url, recipient)
-    with contextlib.closing(app), contextlib.closing(Audit(url, recipient)) as audit:
+    app, handler = hosts.mail_app(url, provider)
+    with contextlib.closing(app), contextlib.closing(Audit(url, provider)) as audit:
         jobs = {name: handler.submit(name, id=name) for name in ("sent", "unsent")}
         for worker in workers:
             worker.send("start")

@@ -11,11 +11,12 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, Journal, JournalFullError, JournalUnavailableError
+from journal import Accepted, Journal
 from journal.admin import Admin
+from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Audit, Open, Recipient, eventually
+from tests.faults.postgres.audit import Audit, Open, Provider, eventually
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.stubs import unused
@@ -27,7 +28,7 @@ def wait_for_log(cluster: Cluster, text: str) -> None:
 
 
 def test_handles_share_keys_under_unusual_defaults(
-    cluster: Cluster, open_journal: Open, recipient: Recipient, audit: Audit
+    cluster: Cluster, open_journal: Open, provider: Provider, audit: Audit
 ) -> None:
     handles, keys = [open_journal() for _ in range(3)], list(map(str, range(20)))
     cluster.stop()
@@ -46,7 +47,7 @@ def test_handles_share_keys_under_unusual_defaults(
     )
 
     def work(j: Journal) -> list[Any]:
-        return [(j.append("s", 1, op_id=key).position, recipient.effect(j, key)) for key in keys]
+        return [(j.append("s", 1, op_id=key).position, provider.effect(j, key)) for key in keys]
 
     with connect(cluster.url, options="-c statement_timeout=0 -c idle_session_timeout=0") as connection:
         connection.execute("LOCK journal.writer_lock")
@@ -95,37 +96,37 @@ def small_disk(cluster: Cluster) -> Iterator[Path]:
 
 @pytest.mark.needs("root")
 def test_full_disk_allows_reads_and_loses_no_outcome(
-    cluster: Cluster, small_disk: Path, open_journal: Open, recipient: Recipient, audit: Audit
+    cluster: Cluster, small_disk: Path, open_journal: Open, provider: Provider, audit: Audit
 ) -> None:
     j, filler = open_journal(), small_disk / "filler"
     during, after = os.urandom(2_048).hex(), os.urandom(2_048).hex()  # Each of their records needs a new page.
-    recipient.effect(j, "before")
+    provider.effect(j, "before")
 
     def fill_disk() -> int:
         with pytest.raises(OSError, match="No space"):
             filler.write_bytes(bytes(2**21))
-        return recipient.deliver(during)
+        return provider.deliver(during)
 
     assert hosts.outcome_of(lambda: j.effect(during, run=fill_disk)) == "outcome-unrecorded"
     with pytest.raises(JournalFullError):
-        recipient.effect(j, after)
-    assert recipient.deliveries(after) == []
+        provider.effect(j, after)
+    assert provider.deliveries(after) == []
     assert Admin(j).status().is_full
     sql(cluster.url, "SELECT barrier() FROM generate_series(1, 1000)")  # as if many handles had read
     assert open_journal(readonly=True).head() == j.head()
     filler.unlink()
 
     assert j.effect(during, run=unused()) == Accepted(os.getpid(), "run")
-    recipient.effect(j, after)
+    provider.effect(j, after)
     assert not Admin(j).status().is_full
     audit.check(["before", during, after])
 
 
 def test_outcome_waits_for_a_free_connection(
-    cluster: Cluster, proxy: Proxy, open_journal: Open, recipient: Recipient
+    cluster: Cluster, proxy: Proxy, open_journal: Open, provider: Provider
 ) -> None:
 
-    j, deliver = open_journal(proxy.url), BlockingStub(lambda: recipient.deliver("k"))
+    j, deliver = open_journal(proxy.url), BlockingStub(lambda: provider.deliver("k"))
     call = BackgroundCall(lambda: j.effect("k", run=deliver))
     deliver.wait_until_entered()
     proxy.redirect(None)
@@ -141,12 +142,12 @@ def test_outcome_waits_for_a_free_connection(
             open_journal()
         assert not call.is_done
 
-    assert (call.result(), len(recipient.received())) == (Accepted(os.getpid(), "run"), 1)
+    assert (call.result(), len(provider.received())) == (Accepted(os.getpid(), "run"), 1)
     assert list(j.verify()) == []
 
 
 def test_fork_during_an_effect_leaves_the_parent_connected(
-    cluster: Cluster, processes: Processes, recipient: Recipient, audit: Audit
+    cluster: Cluster, processes: Processes, provider: Provider, audit: Audit
 ) -> None:
-    assert processes.run(hosts.fork_in_effect, cluster.url, recipient) == 1
+    assert processes.run(hosts.fork_in_effect, cluster.url, provider) == 1
     audit.check(["parent", "child"])

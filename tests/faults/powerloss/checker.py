@@ -23,7 +23,7 @@ from journal._format.records import CursorRow, EffectEntry, OperationRecord, Ste
 from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.expiry import repeated_jobs
-from tests.faults.powerloss.recipients import STREAM, Recipients
+from tests.faults.powerloss.providers import STREAM, Providers
 from tests.faults.powerloss.trace import Mark
 from tests.support.lmdb_files import read_rows
 
@@ -119,7 +119,7 @@ def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
     contents = Contents(digest, {}, {}, {}, set(), 0)
     for key, value in rows.items():
         if not layout.is_valid(key, value):
-            raise journal.CorruptRecordError(None, f"row {key.hex()} has a wrong checksum")
+            raise journal.errors.CorruptRecordError(None, f"row {key.hex()} has a wrong checksum")
         if key[:1] == CURSORS:
             contents.cursor = msgspec.msgpack.decode(value[layout.CONTENT], type=CursorRow).cursor
         if key < layout.log_key(1):
@@ -127,7 +127,7 @@ def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
         position = int.from_bytes(key) - layout.LOG_BASE
         (record,) = layout.decode_records([value])
         if isinstance(record, str):
-            raise journal.CorruptRecordError(position, record)
+            raise journal.errors.CorruptRecordError(position, record)
         if isinstance(record, OperationRecord):
             contents.operations[record.op_id] = record.sequence, position
         elif isinstance(record, EffectEntry):
@@ -160,12 +160,12 @@ def _recovery_violations(location: Path, deliveries: Counter[str], finished_jobs
     """Recover a copy of the image twice and yield the violations."""
     copy = location.with_name("recovered")
     shutil.copytree(location, copy)
-    recipients = Recipients(deliveries=deliveries)
+    providers = Providers(deliveries=deliveries)
     try:
         with contextlib.closing(journal.open(copy)) as j:
             yield from (f"verify: {finding}" for finding in j.verify())
             first, second = (
-                j.recover(j.floor(), stream=STREAM, intents=recipients.intents, on_uncertain="accept") for _ in range(2)
+                j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="accept") for _ in range(2)
             )
             if first.stopped or second.stopped or second.ran or second.reconciled:
                 yield f"the first recovery returned {first!r} and the second {second!r}"

@@ -1,7 +1,7 @@
 """Check the disk images that a power loss can leave.
 
 Run `python -m tests.faults.powerloss.explore --images 100000`. For each seed, the workload runs under strace. Images
-are taken before each flush completes, each acknowledgement and each request to a recipient.
+are taken before each flush completes, each acknowledgement and each request to a provider.
 """
 
 from __future__ import annotations

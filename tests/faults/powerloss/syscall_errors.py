@@ -20,10 +20,10 @@ import msgspec
 
 import journal
 from journal.testing.memory import temporary_directory
-from tests.faults.crash.support.recipient import KINDS
+from tests.faults.crash.support.provider import KINDS
 from tests.faults.powerloss.checker import Checker, Expectations
 from tests.faults.powerloss.explore import JOURNAL
-from tests.faults.powerloss.recipients import Recipients
+from tests.faults.powerloss.providers import Providers
 from tests.faults.powerloss.trace import MARKS, Mark, mark, read_events, record
 from tests.faults.powerloss.workload import Service
 
@@ -31,7 +31,12 @@ CALLS: Final = ("pwrite64", "writev", "fdatasync", "fsync", "fallocate", "rename
 ERRORS: Final = ("error=EIO", "error=ENOSPC", "error=EDQUOT", "error=EINTR", "retval=7")
 """`retval=7` simulates a short write, or an invalid result for the other calls."""
 ATTEMPTS_MAX: Final = 4
-EXPECTED_ERRORS: Final = (journal.JournalFullError, journal.JournalClosedError, journal.CommitFailedError, OSError)
+EXPECTED_ERRORS: Final = (
+    journal.errors.JournalFullError,
+    journal.errors.JournalClosedError,
+    journal.errors.CommitFailedError,
+    OSError,
+)
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -55,12 +60,12 @@ class Outcome(msgspec.Struct):
 
 def serve(directory: Path, emit: Callable[..., None]) -> None:
     """Run the workload to completion, reopening the journal after errors."""
-    recipients = Recipients(lambda key: emit("called", key))
+    providers = Providers(lambda key: emit("called", key))
     for attempt in range(ATTEMPTS_MAX):
         try:
             with journal.open(directory) as j:
                 emit("opened")
-                service = Service(j, recipients, emit, runs_first=False)
+                service = Service(j, providers, emit, runs_first=False)
                 _attempt(emit, functools.partial(service.append, "first", kind="queryable"))
                 for kind in KINDS:
                     _attempt(emit, functools.partial(service.work, kind))
@@ -81,7 +86,7 @@ def _attempt(emit: Callable[..., None], call: Callable[[], object]) -> None:
     """Make a call, and record errors after which the handle may still be usable."""
     try:
         call()
-    except (journal.JournalFullError, journal.CommitFailedError) as error:
+    except (journal.errors.JournalFullError, journal.errors.CommitFailedError) as error:
         emit("rejected", type(error).__name__)
 
 

@@ -21,9 +21,9 @@ import lmdb
 
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
-from tests.faults.crash.support.recipient import KINDS
+from tests.faults.crash.support.provider import KINDS
 from tests.faults.powerloss.expiry import expire_jobs
-from tests.faults.powerloss.recipients import STREAM, Recipients
+from tests.faults.powerloss.providers import STREAM, Providers
 from tests.faults.powerloss.trace import MARKS, mark
 
 FAULTS: Final = ("no sync", "no metasync", "run before the intent")
@@ -34,9 +34,9 @@ ROUND_COUNT: Final = 3
 class Service:
     """Calls the journal and marks each acknowledgement in the trace."""
 
-    def __init__(self, j: Journal, recipients: Recipients, emit: Callable[..., None], *, runs_first: bool) -> None:
+    def __init__(self, j: Journal, providers: Providers, emit: Callable[..., None], *, runs_first: bool) -> None:
         self._journal = j
-        self._recipients = recipients
+        self._providers = providers
         self._emit = emit
         self._runs_first = runs_first
 
@@ -52,7 +52,7 @@ class Service:
         """Run the operation's effect, unless the operation was already settled and compacted."""
         if isinstance(committed, AlreadyCommitted):
             return
-        intent = self._recipients.intent(committed, None if self._runs_first else failure)
+        intent = self._providers.intent(committed, None if self._runs_first else failure)
         if self._runs_first:
             proof = intent.run()
             intent = journal.Intent(intent.key, run=lambda: proof, reconcile=intent.reconcile)
@@ -77,16 +77,16 @@ class Service:
 
     def recover(self) -> None:
         """Recover and save the cursor."""
-        settled = self._journal.recover(self._journal.floor(), intents=self._recipients.intents, on_uncertain="accept")
+        settled = self._journal.recover(self._journal.floor(), intents=self._providers.intents, on_uncertain="accept")
         self._journal.save_cursor("recovered", settled, stream=STREAM)
         self._emit("saved", int(settled))
 
 
 def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs_first: bool) -> None:
-    recipients = Recipients(lambda key: emit("called", key))
+    providers = Providers(lambda key: emit("called", key))
     with journal.open(directory) as j:
         emit("opened")
-        service = Service(j, recipients, emit, runs_first=runs_first)
+        service = Service(j, providers, emit, runs_first=runs_first)
         for number in range(ROUND_COUNT):
             for kind in KINDS:
                 committed = service.append(f"{number} {kind}", kind=kind)
@@ -109,7 +109,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
             thread.join()
         service.append("left", kind="authoritative")
     with journal.open(directory) as j:
-        service = Service(j, recipients, emit, runs_first=runs_first)
+        service = Service(j, providers, emit, runs_first=runs_first)
         service.recover()
         j.vacuum()
         service.append("last", kind="queryable")

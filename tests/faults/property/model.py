@@ -74,7 +74,7 @@ class Record:
     """The position of the operation for which recovery last started the effect."""
     is_acknowledged: bool = False
     has_doubtful_attempt: bool = False
-    """Whether an attempt that has ended may have reached the recipient."""
+    """Whether an attempt that has ended may have reached the provider."""
 
     @property
     def may_have_happened(self) -> bool:

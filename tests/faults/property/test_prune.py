@@ -12,17 +12,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
 import journal
-from journal import (
-    Accepted,
-    EffectFailedError,
-    EffectPrunedError,
-    EffectUnresolvedError,
-    Journal,
-    JournalError,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, JournalError, NotPerformed, Uncertain
 from journal._core.removal import pruning
+from journal.errors import EffectPrunedError
 from tests.support.stubs import START, Boom, Stub
 
 EXAMPLE_COUNT = {"deep": 1_000, "quick": 15}.get(os.environ.get("HYPOTHESIS_PROFILE", ""), 25)

@@ -37,7 +37,7 @@ behaviours = st.lists(
 operations = st.lists(st.lists(st.integers(0, 7), max_size=4), max_size=10)
 
 
-class Recipients:
+class Providers:
     """Gives each key a fixed behaviour and records the deliveries."""
 
     def __init__(self, kinds: list[str]) -> None:
@@ -86,20 +86,20 @@ def recover(
     path: Path, kinds: list[str], implied: list[list[int]], concurrency: int, policies: dict[str, Any]
 ) -> tuple[Settled, list[list[str]], list[int]]:
     """Recover a new journal. Return the result, the history of each key and the deliveries."""
-    recipients = Recipients(kinds)
+    providers = Providers(kinds)
 
     def intents(committed: Committed) -> Any:
-        made = [recipients.intent(number) for number in committed.operation]
+        made = [providers.intent(number) for number in committed.operation]
         return made if committed.sequence % 3 else iter(made)
 
     with open_quietly(path) as j:
-        recipients.prepare(j)
+        providers.prepare(j)
         j.append_all("s", [(str(index), numbers) for index, numbers in enumerate(implied)])
         settled = j.recover(0, intents=intents, concurrency=concurrency, **policies)
         phases = [[event.phase for event in j.history(("k", number))] for number in range(len(kinds))]
         assert list(j.verify()) == []
-        assert len(recipients.done) == len(set(recipients.done)), "an effect was done twice"
-        return settled, phases, recipients.done
+        assert len(providers.done) == len(set(providers.done)), "an effect was done twice"
+        return settled, phases, providers.done
 
 
 def stop_of(settled: Settled) -> tuple[Any, ...]:

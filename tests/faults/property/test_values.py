@@ -9,15 +9,8 @@ from typing import Any
 import pytest
 from hypothesis import assume, given, settings, strategies as st
 
-from journal import (
-    Accepted,
-    Committed,
-    EffectConflictError,
-    EffectUnresolvedError,
-    IdentityConflictError,
-    InvalidOperationError,
-    Journal,
-)
+from journal import Accepted, Committed, EffectUnresolvedError, IdentityConflictError, Journal
+from journal.errors import EffectConflictError, InvalidOperationError
 
 from .scripts import open_quietly
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import journal
 from journal._codec.payloads import Codec
 from tests.faults.simulation.processes import Process, current_call
-from tests.faults.simulation.recipients import Declined
+from tests.faults.simulation.providers import Declined
 from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class AppProcess(Process):
 
     def _open_once(self) -> journal.Journal:
         if self.is_closing:
-            raise journal.JournalClosedError(self.location)
+            raise journal.errors.JournalClosedError(self.location)
         return self.journal
 
     def _clean_up(self) -> None:
@@ -78,7 +78,7 @@ class AppProcess(Process):
         return in_thread if self.is_async else function
 
     def _declare(self, name: str) -> Any:
-        sim, example = self.sim, self.sim.recipient(name, "0")
+        sim, example = self.sim, self.sim.provider(name, "0")
 
         def run(order: str, progress: Any) -> Any:
             if progress is not None and not self.is_killed:
@@ -89,7 +89,7 @@ class AppProcess(Process):
                     sim.refund_attempt(order)
                 raise journal.RetryAfter(30)
             with sim.flow.calling(self, name, order):
-                return sim.recipient(name, order).run()
+                return sim.provider(name, order).run()
 
         is_keyed = effect_key(name, "0", is_new=self.is_new)[0] == name
         effect = self.app.effect(
@@ -112,7 +112,7 @@ class AppProcess(Process):
         key: Any = journal.current_attempt().key
         name, order = (key[3], key[2]) if key[0] == "fulfil" else key
         with self.sim.flow.calling(self, name, order):
-            return self.sim.recipients[key].reconcile()
+            return self.sim.providers[key].reconcile()
 
     def _compute(self, order: str, progress: Any) -> Any:
         with self.sim.flow.calling(self, "step", order):

@@ -1,4 +1,4 @@
-"""The invariants of the log and of calls to recipients. They do not use the journal's own decision tables."""
+"""The invariants of the log and of calls to providers. They do not use the journal's own decision tables."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.faults.simulation.scheduler import SECOND
 
 if TYPE_CHECKING:
     from tests.faults.simulation.processes import Call, Process
-    from tests.faults.simulation.recipients import Recipient
+    from tests.faults.simulation.providers import Provider
     from tests.faults.simulation.simulation import Simulation
 
 SETTLED: Final = (ACCEPTED, UNCERTAIN)
@@ -129,7 +129,7 @@ class Audit:
         if entry.phase is INTENT:
             self._in_flight[entry.key] = process
         elif entry.phase is CLEARED or (entry.phase is FAILED and entry.via is VIA_RESOLVE):
-            self.sim.recipients[key].allowed += 1
+            self.sim.providers[key].allowed += 1
 
     def _event_problem(self, process: Process, key: Any, row: Row) -> str | None:
         entry, phase = row.record, row.record.phase
@@ -156,7 +156,7 @@ class Audit:
         if last.reason == "permanent":
             return "permanent failure was replaced without an operator"
         if phase is INTENT:
-            window = self.sim.recipients[key].window
+            window = self.sim.providers[key].window
             first = _first_remembered([*history, entry], window)
             is_repeatable = entry.guarantee is not AT_MOST_ONCE and (
                 not window or entry.at < first.at + window * SECOND
@@ -182,16 +182,16 @@ class Audit:
         return "rejected result was not recorded" if is_rejected and entry.reason != "proof-rejected" else None
 
     def _answer_problem(self, process: Process, key: Any, entry: EffectEntry, last: EffectEntry) -> str | None:
-        recipient = self.sim.recipients[key]
-        if entry.phase is UNCERTAIN and not recipient.lookup:
+        provider = self.sim.providers[key]
+        if entry.phase is UNCERTAIN and not provider.lookup:
             return None
         position, asked_at = self._lookups.get((process, key), (0, 0))
         if position != self.position(key):
             return "answer about an earlier event was recorded"
         if entry.phase is ACCEPTED:
             return None
-        if entry.phase is UNCERTAIN and recipient.lookup != "queryable":
-            return "uncertain although the recipient knows"
+        if entry.phase is UNCERTAIN and provider.lookup != "queryable":
+            return "uncertain although the provider knows"
         owner = self.sim.processes[last.owner - 1]
         ended_at = min(last.at, last.not_after or last.at)
         may_be_running = not owner.closed_reason or owner.silent_until >= self.sim.steps
@@ -244,11 +244,11 @@ class Audit:
         check(not is_late, "run after recovery stopped", key)
         return intent
 
-    def reconciling(self, call: Call, recipient: Recipient) -> None:
+    def reconciling(self, call: Call, provider: Provider) -> None:
         """Check that `reconcile` may be called."""
         key, seen, process = current_attempt().key, current_entry(), call.process
         self.sim.log(f"{call} looks up {key}")
-        is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and recipient.window)
+        is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and provider.window)
         is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(process)
         self.sim.check(is_open and is_known, "lookup without an open intent", key)
         self.sim.check(not self._is_in_flight_elsewhere(seen, process), "lookup of an effect in flight", key)
@@ -282,12 +282,12 @@ class Audit:
                 self.sim.check(key in postponed, "intent was left in flight", decode_key(key))
 
     def check_settled(self, key: Any) -> None:
-        """Check that an effect is settled, and that its recipient has it if it is accepted."""
-        history, recipient = self.history(key), self.sim.recipients[key]
+        """Check that an effect is settled, and that its provider has it if it is accepted."""
+        history, provider = self.history(key), self.sim.providers[key]
         self.sim.check(history and history[-1].phase in SETTLED, "effect is not settled", key)
         is_decided = history and history[-1].via is VIA_RESOLVE and history[-1].reason != late_outcomes.REASON
         if history and history[-1].phase is ACCEPTED and not is_decided:
-            is_delivered = recipient.deliveries and history[-1].proof == msgspec.json.encode(recipient.proof)
+            is_delivered = provider.deliveries and history[-1].proof == msgspec.json.encode(provider.proof)
             self.sim.check(is_delivered, "accepted effect was not delivered", key)
 
 

@@ -14,7 +14,7 @@ from journal._codec.keys import encode_key
 from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.processes import current_call
-from tests.faults.simulation.recipients import Recipient
+from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.simulation import EFFECT_ERRORS, Events, Simulation
 from tests.support.stubs import Boom
@@ -33,8 +33,8 @@ class EffectSimulation(Simulation):
         self._op_ids = [f"op-{number}" for number in range(self.random.choice((1, 2, 6)))]
         for op_id in self._op_ids:
             for stream in STREAMS:
-                for index in range(self.random.choice((0, 1, 1, 2, 3)) or not self.recipients):
-                    self.recipients[stream, op_id, index] = Recipient(self, (stream, op_id, index))
+                for index in range(self.random.choice((0, 1, 1, 2, 3)) or not self.providers):
+                    self.providers[stream, op_id, index] = Provider(self, (stream, op_id, index))
         for stream in STREAMS if self.chance(0.5) else ():
             self._append(stream, self._op_ids)
         return {
@@ -43,9 +43,9 @@ class EffectSimulation(Simulation):
             self.restore: (0, 0, 1),
         }
 
-    def recipients_of(self, operation: Any) -> list[Recipient]:
-        """Return the recipients of an operation's effects, in order."""
-        return [one for key, one in self.recipients.items() if key[:2] == (operation.stream, operation.op_id)]
+    def providers_of(self, operation: Any) -> list[Provider]:
+        """Return the providers of an operation's effects, in order."""
+        return [one for key, one in self.providers.items() if key[:2] == (operation.stream, operation.op_id)]
 
     def start_random_call(self) -> None:
         self.random.choices((self._append_some, self._effect, self._recover, self._step), (1, 3, 2, 1))[0]()
@@ -67,8 +67,8 @@ class EffectSimulation(Simulation):
         self.start("append", append, check, (journal.IdentityConflictError, journal.SequenceConflictError))
 
     def _effect(self) -> None:
-        recipient = self.any_recipient()
-        key = recipient.key
+        provider = self.any_provider()
+        key = provider.key
 
         def check(result: Any) -> None:
             events, first_head = self.audit.events[key], current_call.get().first_head
@@ -77,20 +77,20 @@ class EffectSimulation(Simulation):
             for entry in (row.record for row in events[current:]):
                 if entry.phase is ACCEPTED:
                     proof = msgspec.json.decode(entry.proof)
-                    outcomes.append(proof if recipient.deduplicates else Accepted(proof, entry.via.label))
-                elif entry.phase is UNCERTAIN and not recipient.deduplicates:
+                    outcomes.append(proof if provider.deduplicates else Accepted(proof, entry.via.label))
+                elif entry.phase is UNCERTAIN and not provider.deduplicates:
                     outcomes.append(Uncertain())
             self.check(result in outcomes, "result was not on record during the call", key, result)
 
-        if not recipient.deduplicates:
-            timing = {"grace": recipient.grace, "run_timeout": recipient.run_timeout}
-            call = methodcaller("effect", key, run=recipient.run, reconcile=recipient.reconcile, **timing)
+        if not provider.deduplicates:
+            timing = {"grace": provider.grace, "run_timeout": provider.run_timeout}
+            call = methodcaller("effect", key, run=provider.run, reconcile=provider.reconcile, **timing)
             self.start("effect", call, check, EFFECT_ERRORS)
-        elif recipient.lookup:  # Only an `Intent` has both a window and `reconcile`.
+        elif provider.lookup:  # Only an `Intent` has both a window and `reconcile`.
             self._recover()
         else:
-            options = {"retry_failed": self.chance(0.9), "idempotency_window": recipient.window}
-            call = methodcaller("run_effect", key, recipient.run, **options)
+            options = {"retry_failed": self.chance(0.9), "idempotency_window": provider.window}
+            call = methodcaller("run_effect", key, provider.run, **options)
             self.start("run_effect", call, check, (*EFFECT_ERRORS, Boom, journal.NotPerformed))
 
     def _step(self) -> None:
@@ -107,8 +107,11 @@ class EffectSimulation(Simulation):
         self.start("step", methodcaller("step", key, body), check, (Boom,))
 
     def _clear(self) -> None:
-        key = self.any_recipient().key
-        errors = (journal.EffectInFlightError, journal.EffectConflictError)  # the second for a known duplicate
+        key = self.any_provider().key
+        errors = (
+            journal.errors.EffectInFlightError,
+            journal.errors.EffectConflictError,
+        )  # the second for a known duplicate
         self.start("clear", lambda j: j.clear_effect(key, reason=repr(current_call.get())), errors=errors)
 
     def _recover(self) -> None:
@@ -121,42 +124,42 @@ class EffectSimulation(Simulation):
 
     def recover_and_check(self) -> None:
         operations = self.audit.rows(OperationRecord)
-        recipients = [recipient for row in operations for recipient in self.recipients_of(row.record)]
+        providers = [provider for row in operations for provider in self.providers_of(row.record)]
         if self.restored_head() is not None:
-            for recipient in recipients:
-                self._probe(recipient)
+            for provider in providers:
+                self._probe(provider)
             self.finish("confirm", methodcaller("confirm_restored"))
 
         stops = set()
         while (first := self.finish("recover", (recovery := Recovery(self)).run)).stopped:
             key, error = first.stopped.key, first.stopped.error
-            recipient, reason = self.recipients[key], getattr(error, "reason", None)
+            provider, reason = self.providers[key], getattr(error, "reason", None)
             if reason == "too-early" and (key, error.retry_at) not in stops:
                 stops.add((key, error.retry_at))
-                self.clock_offset += recipient.grace
-            elif reason == "proof-rejected" and not recipient.lookup:
+                self.clock_offset += provider.grace
+            elif reason == "proof-rejected" and not provider.lookup:
                 decision = {"expected_position": self.audit.position(key), "reason": "checked"}
-                self.finish("resolve", methodcaller("resolve", key, Accepted(recipient.proof), **decision))
+                self.finish("resolve", methodcaller("resolve", key, Accepted(provider.proof), **decision))
             else:
                 raise ViolationError(f"recovery stopped without a fault: {first.stopped}")
         self.check(first == (operations[-1].position if operations else 0), "recovery ended early", first)
         self.check(recovery.seen == {row.position: _identity(row.record) for row in operations}, "operation was lost")
-        for recipient in recipients:
-            self.audit.check_settled(recipient.key)
+        for provider in providers:
+            self.audit.check_settled(provider.key)
 
-        before = len(self.audit.log), [recipient.requests for recipient in recipients]
+        before = len(self.audit.log), [provider.requests for provider in providers]
         second = self.finish("recover", Recovery(self).run)
-        after = len(self.audit.log), [recipient.requests for recipient in recipients]
-        is_same = second == first and second.reused + second.uncertain == len(recipients)
+        after = len(self.audit.log), [provider.requests for provider in providers]
+        is_same = second == first and second.reused + second.uncertain == len(providers)
         self.check(is_same and before == after, "second recovery did something", second)
 
-    def _probe(self, recipient: Recipient) -> None:
+    def _probe(self, provider: Provider) -> None:
         """Look up an effect before a restore is confirmed. Without a lookup, one with a window may be repeated."""
 
         def intents(committed: Committed) -> list[Intent]:
-            return [recipient.intent] if recipient in self.recipients_of(committed) else []
+            return [provider.intent] if provider in self.providers_of(committed) else []
 
-        recipient.allowed += not recipient.lookup
+        provider.allowed += not provider.lookup
         self.finish("probe", methodcaller("recover", intents=intents, on_orphaned="ignore"))
 
 
@@ -185,7 +188,7 @@ class Recovery:
             if row.position > settled:
                 sim.check(not settled.stopped or settled.stopped.position == row.position, "wrong stop", settled)
                 break
-            keys = (recipient.key for recipient in sim.recipients_of(row.record))
+            keys = (provider.key for provider in sim.providers_of(row.record))
             for key in keys:
                 if self._answers.get(key) == "pass":
                     sim.check(current_call.get().acquired.keys().isdisjoint(keys), "effect after a passed one", key)
@@ -199,7 +202,7 @@ class Recovery:
     def _intents(self, committed: Committed) -> Iterable[Intent]:
         self._sim.may_raise()
         self.seen[committed.position] = _identity(committed)
-        intents = [recipient.intent for recipient in self._sim.recipients_of(committed)]
+        intents = [provider.intent for provider in self._sim.providers_of(committed)]
         return self._iterate(intents) if self._is_lazy else intents
 
     def _iterate(self, intents: list[Intent]) -> Iterator[Intent]:

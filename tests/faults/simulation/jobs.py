@@ -17,7 +17,7 @@ from tests.faults.simulation.application import EFFECTS, WAITS, AppProcess, Prog
 from tests.faults.simulation.audit import SETTLED, current_entry, is_open
 from tests.faults.simulation.flow import Flow
 from tests.faults.simulation.processes import Process, current_call
-from tests.faults.simulation.recipients import Recipient
+from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import STEPS_PER_MONOTONIC_SECOND, pause
 from tests.faults.simulation.simulation import EFFECT_ERRORS, Events, Simulation
 from tests.faults.simulation.waits import Waits, children_of, is_unread
@@ -63,11 +63,11 @@ class JobSimulation(Simulation):
         self._acted_on: dict[tuple[str, str], Any] = {}
         self._runs: Counter[Any] = Counter()
         for name in EFFECTS:
-            example = Recipient(self, name)
+            example = Provider(self, name)
             example.lookup = choose((example.lookup, example.lookup, ""))
             for order in self.plans:
                 old, new = (effect_key(name, order, is_new=is_new) for is_new in (False, True))
-                self.recipients[old] = self.recipients[new] = example.copy_for(old)
+                self.providers[old] = self.providers[new] = example.copy_for(old)
         for order in orders if self.chance(0.7) else ():
             self._submit(order)
         return {
@@ -85,9 +85,9 @@ class JobSimulation(Simulation):
     def _add_to_plan(self, order: str, name: str) -> None:
         self.plans[order].insert(self.random.randint(0, len(self.plans[order])), name)
 
-    def recipient(self, name: str, order: str) -> Recipient:
-        """Return the recipient of a job's effect. It is the same for both versions of the app."""
-        return self.recipients[effect_key(name, order, is_new=False)]
+    def provider(self, name: str, order: str) -> Provider:
+        """Return the provider of a job's effect. It is the same for both versions of the app."""
+        return self.providers[effect_key(name, order, is_new=False)]
 
     def restore(self) -> None:
         super().restore()
@@ -109,7 +109,7 @@ class JobSimulation(Simulation):
         self.start_in_app(f"submit {order}", lambda process: process.handler.submit(order, id=order, delay=delay))
 
     def _recover(self) -> None:
-        def check(recovered: journal.Recovered) -> None:
+        def check(recovered: journal.values.Recovered) -> None:
             for row in self.audit.rows(OperationRecord):
                 is_valid = row.position > recovered.cursor or self.is_finished(row.record.op_id)
                 self.check(is_valid, "cursor is past an unfinished job", recovered)
@@ -130,11 +130,17 @@ class JobSimulation(Simulation):
             if not process.is_async:
                 process.functions["shared"]("0", None)
 
-        errors = (*EFFECT_ERRORS, journal.EffectUncertainError, journal.LimitExceededError, Boom, journal.NotPerformed)
+        errors = (
+            *EFFECT_ERRORS,
+            journal.EffectUncertainError,
+            journal.errors.LimitExceededError,
+            Boom,
+            journal.NotPerformed,
+        )
         self.start_in_app("direct call", call, lambda _: None, errors)
 
     def change(self, order: str, change: Any, check: Callable[[bool], None] = lambda _: None) -> None:
-        errors = () if order in self.submitted() else (journal.JobNotFoundError,)
+        errors = () if order in self.submitted() else (journal.errors.JobNotFoundError,)
         name = f"{str(change).removeprefix('operator.methodcaller')} for job {order}"
         self.start_in_app(name, lambda process: change(process.handler.job(order)), check, errors)
 
@@ -169,9 +175,9 @@ class JobSimulation(Simulation):
     def order_of(self, record: CallRecord | MessageRecord) -> Any:
         return self.audit.log[int.from_bytes(record.job[:8]) - 1].record.op_id
 
-    def was_left_unread(self, order: str, name: str, event_id: str | None = None) -> bool:
+    def was_left_unread(self, order: str, name: str, message_id: str | None = None) -> bool:
         marks = (row.record for row in self.audit.rows(MessageRecord) if is_unread(row.record))
-        return any((self.order_of(mark), mark.name, mark.id) == (order, name, event_id) for mark in marks)
+        return any((self.order_of(mark), mark.name, mark.id) == (order, name, message_id) for mark in marks)
 
     def _event(self, order: str) -> Any:
         events = (row.record for row in self.audit.rows(MessageRecord) if row.record.name == "approval")
@@ -272,8 +278,8 @@ class JobSimulation(Simulation):
                 self.waits.check_messages(order, value)
             elif name == "children":
                 self.waits.check_children(order, value)
-            elif name in EFFECTS and value == (recipient := self.recipient(name, order)).proof:
-                self.check(recipient.deliveries, "job saw a success that did not happen", order, name)
+            elif name in EFFECTS and value == (provider := self.provider(name, order)).proof:
+                self.check(provider.deliveries, "job saw a success that did not happen", order, name)
 
     def check_survivors(self) -> None:
         """Check that background workers do all that they can, with the caches and slots that the faults have left."""
@@ -300,7 +306,7 @@ class JobSimulation(Simulation):
 
     def _neglected(self, processes: int) -> list[Any]:
         """Return the jobs that wait for a worker or for the time, and not for an operator or another job."""
-        blocks = {"event", "job", "restored"}
+        blocks = {"message", "job", "restored"}
         if processes > 1:  # A process that could not record the end of an attempt keeps it in flight for the others.
             blocks.add("in-flight")
         jobs = {order: self.job(order) for order in self.submitted()}
@@ -332,14 +338,14 @@ class JobSimulation(Simulation):
             job = self.job(order)
             self.check(self.is_finished(order) and not (job.owner or job.cancels_children), "job is stranded", job)
         self.flow.check_end()
-        for key, recipient in self.recipients.items():
+        for key, provider in self.providers.items():
             history = self.audit.history(key)
             if history and history[-1].phase in SETTLED:
                 self.audit.check_settled(key)
             elif is_open(history) and history[-1].reason != "permanent":
                 calls = [row.record for row in self.audit.rows(CallRecord) if row.record.key == history[-1].key]
                 has_given_up = any(call.failed_lookups >= self.retry.attempts for call in calls)
-                is_repeatable = recipient.deduplicates and not recipient.window
+                is_repeatable = provider.deduplicates and not provider.window
                 is_cancelled = any(call.job and self.job(self.order_of(call)).status == "cancelled" for call in calls)
                 is_left_to_others = is_cancelled and history[-1].phase is FAILED
                 self.check(has_given_up or is_repeatable or is_left_to_others, "open intent was not reconciled", key)
@@ -353,9 +359,9 @@ class JobSimulation(Simulation):
         elif job.reason == "diverged":
             self.any_process().kill()
             self._recover()
-        elif (job.reason, job.wait, job.due_at) == ("event", "message", None):
+        elif (job.reason, job.wait, job.due_at) == ("message", "message", None):
             self.waits.deliver_missing_message(job.op_id)
-        elif job.reason == "event" and job.due_at is None:
+        elif job.reason == "message" and job.due_at is None:
             self.change(job.op_id, methodcaller("deliver", "approval", "yes"))
         elif job.reason == "uncertain":
             key = decode_key(job.effect or b"")

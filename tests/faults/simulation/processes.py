@@ -23,6 +23,7 @@ from journal._runtime.threads import ThreadCall, ThreadPool
 from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass
 from journal.app import context, results, session
 from journal.app.worker import dispatcher as worker
+from recovery import Stop
 from recovery.window import Window
 from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, RLock, Thread, Wakeup, pause
 
@@ -58,7 +59,7 @@ current_call: Final[ContextVar[Call]] = ContextVar("current_call")
 class Process:
     """A process, which also acts as its handle's store, group commit and thread pool.
 
-    A killed process is cut off from the store and the recipients. Its calls then fail, and their results are ignored.
+    A killed process is cut off from the store and the providers. Its calls then fail, and their results are ignored.
     """
 
     location = ":memory:"
@@ -121,7 +122,7 @@ class Process:
     def _store(self) -> Any:
         pause()
         if self.closed_reason is not None:
-            raise journal.JournalClosedError(self.location)
+            raise journal.errors.JournalClosedError(self.location)
         return self.sim.store
 
     def read_operations(self, stream: str | None, after: int, limit: int, *, may_omit: bool = False) -> OperationPage:
@@ -150,12 +151,12 @@ class Process:
 
     def _rejection(self, write: Pending) -> Exception | None:
         if self.closed_reason is not None or not self.can_commit:
-            return journal.JournalClosedError(self.location)
+            return journal.errors.JournalClosedError(self.location)
         if self.sim.injects("busy"):
-            return journal.JournalBusyError(self.location, None)
+            return journal.errors.JournalBusyError(self.location, None)
         has_reserve = getattr(write.request, "space_class", None) is SpaceClass.OUTCOME
         if self.sim.injects("full", 0.1 if has_reserve else 1):
-            return journal.JournalFullError(self.location, "no space")
+            return journal.errors.JournalFullError(self.location, "no space")
         return None
 
     def _apply(self, write: Pending) -> Any:
@@ -169,7 +170,7 @@ class Process:
             if isinstance(write.result, Receipt):
                 sim.writes.append(write.result.write)
                 sim.audit.committed(self)
-        return write.result if self.can_commit else journal.CommitFailedError(self.location, "the flush failed")
+        return write.result if self.can_commit else journal.errors.CommitFailedError(self.location, "the flush failed")
 
     def withdraw(self, write: Pending, error: BaseException) -> bool:
         write.result = write.result or error
@@ -209,7 +210,7 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
         return holder
 
     def halt(self: Window, position: int, cause: Any) -> None:
-        current_call.get().halts.append((position if isinstance(cause, journal.Stop | Exception) else -1, sim.steps))
+        current_call.get().halts.append((position if isinstance(cause, Stop | Exception) else -1, sim.steps))
         real_halt(self, position, cause)
 
     def pause_seconds(self: driver.Driver, request: Pause) -> float:

@@ -18,17 +18,17 @@ from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
-from tests.faults.simulation.recipients import Recipient
+from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import Interrupt, Scheduler, Thread, pause
 from tests.support.stubs import Boom
 
 STORE_ERRORS: Final = (
-    journal.JournalFullError,
-    journal.JournalBusyError,
-    journal.CommitFailedError,
-    journal.JournalClosedError,
+    journal.errors.JournalFullError,
+    journal.errors.JournalBusyError,
+    journal.errors.CommitFailedError,
+    journal.errors.JournalClosedError,
 )
-EFFECT_ERRORS: Final = (journal.EffectUnresolvedError, journal.EffectFailedError, journal.EffectInFlightError)
+EFFECT_ERRORS: Final = (journal.EffectUnresolvedError, journal.EffectFailedError, journal.errors.EffectInFlightError)
 INTERRUPTS: Final = (Interrupt, CancelledError, GeneratorExit)
 RECORDS_MAX: Final = 1_000
 TRACE_LINES: Final = 60
@@ -55,7 +55,7 @@ class Simulation(Scheduler, abc.ABC):
         self.audit = Audit(self)
         self.processes: list[Process] = []
         self.calls: list[Call] = []
-        self.recipients: dict[Any, Recipient] = {}
+        self.providers: dict[Any, Provider] = {}
         self.uses_time = self._settings.get("time", self.chance(0.6))
         """Whether effects have `grace`, `run_timeout` or windows. The clock then never goes back."""
         self.has_faults = True
@@ -68,7 +68,7 @@ class Simulation(Scheduler, abc.ABC):
 
     @abc.abstractmethod
     def set_up(self) -> Events:
-        """Create the recipients, and return the workload's additional events."""
+        """Create the providers, and return the workload's additional events."""
 
     @abc.abstractmethod
     def start_random_call(self) -> None:
@@ -174,9 +174,9 @@ class Simulation(Scheduler, abc.ABC):
             return self.process_type(self)
         return self.random.choice(running)
 
-    def any_recipient(self) -> Recipient:
-        """Return a recipient. Most simulations use few, so that calls collide."""
-        return self.random.choice(list(self.recipients.values())[: self._contended_keys])
+    def any_provider(self) -> Provider:
+        """Return a provider. Most simulations use few, so that calls collide."""
+        return self.random.choice(list(self.providers.values())[: self._contended_keys])
 
     def start(
         self,
@@ -234,7 +234,7 @@ class Simulation(Scheduler, abc.ABC):
             self.log("".join(traceback.format_exception(error)))
         if record := getattr(error, "record", None):
             self.check(record == record_of(self.audit.log[record.position - 1]), "error has a wrong record", record)
-        if isinstance(error, journal.EffectConflictError | journal.EffectInFlightError):
+        if isinstance(error, journal.errors.EffectConflictError | journal.errors.EffectInFlightError):
             reasons = [row.record.reason for row in self.audit.rows(EffectEntry)]
             self.check(repr(call) not in reasons, "rejected decision was recorded", call)
 
@@ -276,7 +276,7 @@ class Simulation(Scheduler, abc.ABC):
         self.clock_offset += self.random.randint(0 if self.uses_time else -100, 100)
 
     def _resolve(self) -> None:
-        key = self.any_recipient().key
+        key = self.any_provider().key
         seen = self.audit.position(key)
         outcome = self.random.choice(
             (journal.Accepted(f"found in step {self.steps}"), journal.Uncertain(), journal.NotPerformed("checked"))
@@ -292,7 +292,7 @@ class Simulation(Scheduler, abc.ABC):
                 "resolve",
                 lambda j: j.resolve(key, outcome, expected_position=seen, reason=repr(current_call.get())),
                 check,
-                (journal.EffectConflictError, journal.EffectInFlightError),
+                (journal.errors.EffectConflictError, journal.errors.EffectInFlightError),
             )
 
     def restore(self) -> None:
@@ -309,8 +309,8 @@ class Simulation(Scheduler, abc.ABC):
         self.log(f"the journal is restored to position {head}")
 
     def confirm(self) -> None:
-        """Confirm a restore without checking the recipients, which allows one repeat of each effect."""
+        """Confirm a restore without checking the providers, which allows one repeat of each effect."""
         if self.restored_head() is not None:
-            for recipient in set(self.recipients.values()):
-                recipient.allowed += 1
+            for provider in set(self.providers.values()):
+                provider.allowed += 1
             self.start("confirm", lambda j: j.confirm_restored())

@@ -23,14 +23,11 @@ VALUES = {
     "Accepted",
     "AlreadyCommitted",
     "Committed",
-    "Cursor",
     "Found",
     "Intent",
-    "Loaded",
     "NotPerformed",
     "Reducer",
     "Settled",
-    "Stop",
     "Uncertain",
 }
 METHODS = {
@@ -83,17 +80,22 @@ DOCUMENTED = {name for text in PAGES.values() for name in re.findall(r"^::: ([\w
 
 
 def test_public_names_exist() -> None:
-    assert ERRORS | VALUES | {"open", "open_async", "restore", "Journal", "AsyncJournal"} <= set(journal.__all__)
+    assert VALUES | {"open", "open_async", "restore", "Journal", "AsyncJournal"} <= set(journal.__all__)
+    assert len(journal.__all__) <= 40
     assert {name for name in METHODS if not callable(getattr(journal.Journal, name, None))} == set()
 
 
 def test_every_public_name_is_in_the_reference() -> None:
     assert {f"{module.__name__}.{name}" for module in MODULES for name in module.__all__} - DOCUMENTED == set()
+    assert {name.rpartition(".")[2] for name in DOCUMENTED} >= ERRORS
 
 
 def test_reference_documents_only_public_names() -> None:
     names = {name for name in DOCUMENTED if name.startswith("journal.")}
     exported = {f"{module.__name__}.{name}" for module in MODULES for name in module.__all__}
+    exported |= {f"journal.errors.{name}" for name in ERRORS} | {
+        f"journal.values.{name}" for name in dir(journal.values)
+    }
     exported.add("journal.contrib.django.tasks.JournalBackend")  # Importing it needs Django 6.
 
     assert names - exported - journal_methods() == set()
@@ -106,11 +108,10 @@ def journal_methods() -> set[str]:
 def test_journal_reexports_the_recovery_types() -> None:
     assert journal.Intent is recovery.Intent
     assert journal.Settled is recovery.Settled
-    assert journal.Stop is recovery.Stop
 
 
 def test_errors_do_not_inherit_from_each_other() -> None:
-    classes = [getattr(journal, name) for name in ERRORS - {"JournalError"}]
+    classes = [getattr(journal.errors, name) for name in ERRORS - {"JournalError"}]
 
     assert [
         (one.__name__, other.__name__)

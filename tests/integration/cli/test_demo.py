@@ -15,7 +15,7 @@ import pytest
 import journal
 from journal.cli.demo import trial
 from journal.cli.demo.deliveries import generate_deliveries
-from journal.cli.demo.recipient import Client, Kind, Recipient, Request, serve
+from journal.cli.demo.provider import Client, Kind, Provider, Request, serve
 from tests.support.cli import run, run_json
 
 DELIVERIES = generate_deliveries(5, unique=18, repeated=2)
@@ -41,9 +41,9 @@ def test_killed_service_duplicates_and_loses_nothing(
     assert report["passed"], report
     assert (report["deliveries"], report["unique"], report["seed"]) == (20, 18, 3)
     assert [result["kills"] for result in report["services"].values()] == [6, 6, 6]
-    recipients = report["services"]["journal"]["recipients"]
-    assert sum(counts["sent"] for counts in recipients.values()) == 18
-    for kind, counts in recipients.items():
+    providers = report["services"]["journal"]["providers"]
+    assert sum(counts["sent"] for counts in providers.values()) == 18
+    for kind, counts in providers.items():
         assert counts["received"] + counts["uncertain"] >= counts["sent"] > 0
         assert (counts["duplicated"], counts["lost"]) == (0, 0)
         assert counts["uncertain"] == 0 or kind == Kind.QUERYABLE
@@ -63,27 +63,27 @@ def test_output_ends_with_one_table_and_a_verdict(
     assert run_json("store", "stats", "kept/journal/journal")[0]["effects"] == 18
 
 
-@pytest.mark.parametrize("times, violation, recipients", [(2, "duplicated", 2), (0, "lost", 3)])
+@pytest.mark.parametrize("times, violation, providers", [(2, "duplicated", 2), (0, "lost", 3)])
 def test_duplicated_or_lost_effects_fail_the_demo(
-    input_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, violation: str, recipients: int
+    input_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, violation: str, providers: int
 ) -> None:
-    perform = Recipient.perform
+    perform = Provider.perform
 
-    def faulty(self: Recipient, request: Request) -> str:
+    def faulty(self: Provider, request: Request) -> str:
         for _ in range(times):
             perform(self, request)
         return "receipt"
 
-    monkeypatch.setattr(Recipient, "perform", faulty)
+    monkeypatch.setattr(Provider, "perform", faulty)
 
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
     verdict = result.stdout.splitlines()[-1]
-    assert (result.exit_code, verdict[:4], verdict.count(violation)) == (1, "FAIL", recipients)
+    assert (result.exit_code, verdict[:4], verdict.count(violation)) == (1, "FAIL", providers)
 
 
 def test_unexpected_exit_is_reported_with_the_seed(input_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Recipient, "perform", lambda *_: None)
+    monkeypatch.setattr(Provider, "perform", lambda *_: None)
 
     result = run("demo", "--input", input_path, "--kills", 0, "--seed", 3)
 
@@ -100,15 +100,15 @@ def test_unresponsive_service_fails_the_demo(monkeypatch: pytest.MonkeyPatch) ->
     assert "did not respond" in result.stderr
 
 
-def test_recipient_rejects_a_cancelled_attempt_that_arrives_late(tmp_path: Path) -> None:
-    with contextlib.closing(Recipient(tmp_path / "db")) as recipient, serve(recipient, 1) as port:
+def test_provider_rejects_a_cancelled_attempt_that_arrives_late(tmp_path: Path) -> None:
+    with contextlib.closing(Provider(tmp_path / "db")) as provider, serve(provider, 1) as port:
         client = Client(port, 1)
         calls = [("cancel", 1), ("perform", 1), ("find", 1), ("perform", 2), ("find", 2), ("cancel", 2)]
 
         receipts = [client.call(action, Request("key", attempt)) for action, attempt in calls]
 
         assert receipts == [None] * 3 + ["receipt-1"] * 3
-        assert recipient.counts() == {"key": 1}
+        assert provider.counts() == {"key": 1}
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

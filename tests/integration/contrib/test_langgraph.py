@@ -20,17 +20,10 @@ from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import InjectedState, ToolNode, ToolRuntime, tools_condition
 from langgraph.types import Command, Send, interrupt
 
-from journal import (
-    Accepted,
-    App,
-    EffectConflictError,
-    EffectUncertainError,
-    EffectUnresolvedError,
-    NotPerformed,
-    current_attempt,
-)
+from journal import Accepted, App, EffectUncertainError, EffectUnresolvedError, NotPerformed, current_attempt
 from journal.contrib import http
 from journal.contrib.langgraph import at_most_once
+from journal.errors import EffectConflictError
 from journal.testing.processes import run_in_child
 from tests.support.platforms import needs_fork
 

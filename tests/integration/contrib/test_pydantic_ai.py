@@ -425,7 +425,7 @@ def wait_for_approval(app: App, **options: Any) -> tuple[Any, str, Any]:
     tool = scripted([ApprovalRequired(), "re_7"])
     job = submit(app, new_agent(app, tool, capabilities=[HandleDeferredToolCalls(ask, **options)]))
     app.recover()
-    assert job.info().reason == "event"
+    assert job.info().reason == "message"
     return job, *asked[0]
 
 
@@ -433,7 +433,7 @@ def test_first_valid_answer_to_a_resume_token_counts(app: App, clock: ManualCloc
     job, token, requests = wait_for_approval(app)
     asyncio.run(resolve_external_event(app, token, {"approvals": True}))
     app.recover()
-    assert job.info().reason == "event"
+    assert job.info().reason == "message"
     assert asyncio.run(resolve_external_event(app, token, requests.build_results(approve_all=True)))
     assert not asyncio.run(fail_external_event(app, token, "too late"))
     fast_forward(app, clock)

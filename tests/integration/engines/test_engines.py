@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from journal.testing import FakeRecipient
+from journal.testing import FakeProvider
 from tests.integration.docs.pages import ROOT, write_files
 from tests.support.platforms import needs_signals
 from tests.support.postgres import free_port
@@ -59,7 +59,7 @@ def extend(name: str, text: str) -> None:
 
 
 def count_mails() -> int:
-    return FakeRecipient("mail.db").deliveries()["receipt-7"]
+    return FakeProvider("mail.db").deliveries()["receipt-7"]
 
 
 @contextlib.contextmanager

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal.testing import FakeRecipient, crash_points
+from journal.testing import FakeProvider, crash_points
 from tests.conftest import ROOT
 from tests.support.platforms import needs_fork
 
 SHOP = """
 import journal
-from journal.testing import FakeRecipient
+from journal.testing import FakeProvider
 
-bank = FakeRecipient(proves_absence=True)
+bank = FakeProvider(proves_absence=True)
 
 def safe(path):
     with journal.open(path) as j:
@@ -28,32 +28,32 @@ GROW = "import sys, journal; journal.open(sys.argv[1], map_size=2**20).append('s
 
 
 @needs_fork
-def test_crash_points_finds_a_duplicate_in_a_closure(fake_recipient: FakeRecipient) -> None:
+def test_crash_points_finds_a_duplicate_in_a_closure(fake_provider: FakeProvider) -> None:
     def unsafe(path: str) -> None:
         with journal.open(path) as j:
-            j.run_effect("k", lambda: fake_recipient.deliver("k"))
+            j.run_effect("k", lambda: fake_provider.deliver("k"))
 
-    assert crash_points(unsafe, fake_recipient, points_max=3).duplicated
+    assert crash_points(unsafe, fake_provider, points_max=3).duplicated
 
 
 @needs_fork
-def test_crash_points_shares_a_global_recipient(tmp_path: Path) -> None:
+def test_crash_points_shares_a_global_provider(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(SHOP)
     code = "import shop, journal.testing as t; r = t.crash_points(shop.safe, shop.bank, points_max=2); print(r.crash_count, r.duplicated, r.lost)"
     assert subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True) == "2 [] []\n"
 
 
 @needs_fork
-def test_crash_points_stops_a_scenario_that_hangs(fake_recipient: FakeRecipient) -> None:
+def test_crash_points_stops_a_scenario_that_hangs(fake_provider: FakeProvider) -> None:
     with pytest.raises(RuntimeError, match="timed out"):
-        crash_points(lambda _: threading.Event().wait(), fake_recipient, timeout=0.2)
+        crash_points(lambda _: threading.Event().wait(), fake_provider, timeout=0.2)
 
 
-def test_crash_points_is_refused_without_fork(fake_recipient: FakeRecipient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crash_points_is_refused_without_fork(fake_provider: FakeProvider, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._support.processes.HAS_FORK", False)
 
     with pytest.raises(NotImplementedError, match="run them on Linux or macOS"):
-        crash_points(print, fake_recipient)
+        crash_points(print, fake_provider)
 
 
 @pytest.mark.parametrize("readonly", [False, True])

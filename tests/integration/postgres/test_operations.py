@@ -201,5 +201,5 @@ def test_effect_with_a_late_success_cannot_be_resolved_as_not_performed(postgres
 
     with journal.open(postgres_url) as j:
         assert j.effect("mail", run=send) == journal.Uncertain()
-        with pytest.raises(journal.EffectConflictError):
+        with pytest.raises(journal.errors.EffectConflictError):
             Admin(j).resolve("mail", journal.NotPerformed("not found"), actor="ann", reason="checked")

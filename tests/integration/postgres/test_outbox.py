@@ -125,14 +125,14 @@ def test_django_enqueues_only_inside_atomic(postgres_server: str, postgres_url: 
 def test_job_exists_from_the_commit_on(double: Any, postgres_url: str) -> None:
     with connect(postgres_url) as connection:
         job = double.submit(Order(1), id="a", connection=connection)
-        with pytest.raises(journal.JobNotFoundError, match="committed"):
+        with pytest.raises(journal.errors.JobNotFoundError, match="committed"):
             job.result()
         connection.commit()
         assert job.info().status == "pending"
         double.submit(Order(1), id="b", connection=connection)
         conflicting = double.submit(Order(2), id="a", connection=connection)
     assert double.job("b").cancel()
-    with pytest.raises(journal.OperationRefusedError, match="IdentityConflictError"):
+    with pytest.raises(journal.errors.OperationRefusedError, match="IdentityConflictError"):
         conflicting.result()
 
 
@@ -148,7 +148,7 @@ def test_invalid_submission_enqueues_nothing(double: Any, postgres_url: str) -> 
     with connect(postgres_url, autocommit=True) as connection:
         with pytest.raises(ValueError, match="autocommit"):
             double.submit(Order(1), id="a", connection=connection)
-        with connection.transaction(), pytest.raises(journal.InvalidOperationError):
+        with connection.transaction(), pytest.raises(journal.errors.InvalidOperationError):
             double.submit("no order", id="a", connection=connection)
         with pytest.raises(connection.DatabaseError, match="does not hold journal"), connection.transaction():
             connection.execute("UPDATE header SET journal_id = 'another'")  # Only this connection sees another journal.

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal.testing import FakeRecipient
+from journal.testing import FakeProvider
 from tests.integration.docs.pages import ROOT, write_files
 from tests.support.platforms import needs_signals
 from tests.support.postgres import Cluster, with_schema
@@ -36,7 +36,7 @@ def deliver_and_die(order):
             os.kill(os.getpid(), signal.SIGKILL)
     return receipt
 
-shards.mailer = shards.FakeRecipient("mail.db", proves_absence=True)
+shards.mailer = shards.FakeProvider("mail.db", proves_absence=True)
 deliver = shards.mailer.deliver
 shards.mailer.deliver = deliver_and_die
 jobs = shard.confirm.submit_all((f"{tenant}-{number}",) * 2 for number in range(orders))
@@ -90,8 +90,8 @@ def test_kills_and_a_move_repeat_no_effect(
 
     assert kills == [len(range(3, ORDERS, 6))] * 4
     expected = {f"{tenant}-{number}": 1 for tenant in TENANTS.values() for number in range(ORDERS)}
-    assert FakeRecipient("mail.db").deliveries() == expected
+    assert FakeProvider("mail.db").deliveries() == expected
     for url in urls.values():
         assert list(journal.verify(url)) == []
-    with pytest.raises(journal.JournalUnavailableError):
+    with pytest.raises(journal.errors.JournalUnavailableError):
         journal.open(old_url)

@@ -21,9 +21,9 @@ Cents = Annotated[int, Body(embed=True)]
 
 @contextlib.asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    global a, recipient
+    global a, provider
     # The client must outlive the journal, which waits for running effects when it closes.
-    async with httpx.AsyncClient(base_url=payments.RECIPIENT, timeout=None, verify=False) as recipient:
+    async with httpx.AsyncClient(base_url=payments.PROVIDER, timeout=None, verify=False) as provider:
         async with journal.open_async(payments.JOURNAL, operation=Payment, wait_timeout=payments.WAIT_TIMEOUT) as a:
             payments.record_recovery(await a.recover(intents=intents))
             yield
@@ -32,7 +32,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 
 a: AsyncJournal
-recipient: httpx.AsyncClient
+provider: httpx.AsyncClient
 app = FastAPI(lifespan=lifespan)
 
 
@@ -42,7 +42,7 @@ def intents(committed: Committed) -> list[Intent]:
 
     async def run() -> Any:
         record_event("running", name=payment.name)
-        response = await recipient.post(f"/deliveries/{payment.name}", json={"cents": payment.cents})
+        response = await provider.post(f"/deliveries/{payment.name}", json={"cents": payment.cents})
         return response.raise_for_status().json()["id"]
 
     [charge] = payments.intents(committed)
@@ -104,5 +104,5 @@ async def health() -> dict[str, Any]:
 @app.get("/gates/{gate}")
 async def block_event_loop(gate: str) -> dict[str, Any]:
     """Block the event loop until the gate is released, so that new requests go to another worker."""
-    payments.call_recipient(f"/gates/{gate}")
+    payments.call_provider(f"/gates/{gate}")
     return {"pid": os.getpid()}

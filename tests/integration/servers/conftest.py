@@ -3,20 +3,20 @@ from pathlib import Path
 
 import pytest
 
-from .support import Recipient, Server
+from .support import Provider, Server
 
 
 @pytest.fixture
-def recipient() -> Iterator[Recipient]:
-    recipient = Recipient()
-    yield recipient
-    recipient.close()
+def provider() -> Iterator[Provider]:
+    provider = Provider()
+    yield provider
+    provider.close()
 
 
 @pytest.fixture
-def server(tmp_path: Path, recipient: Recipient) -> Iterator[Server]:
+def server(tmp_path: Path, provider: Provider) -> Iterator[Server]:
     """Provide a server that is not yet started. Afterwards, check its log for leaked tasks and ignored errors."""
-    server = Server(tmp_path, recipient)
+    server = Server(tmp_path, provider)
     yield server
     server.close()
     warnings = ("never retrieved", "never awaited", "Exception ignored", "was destroyed")

@@ -14,7 +14,7 @@ j = journal.open(os.environ["GEVENT_JOURNAL"])
 
 
 def deliver(name: str) -> str:
-    with urllib.request.urlopen(f"{os.environ['GEVENT_RECIPIENT']}/deliveries/{name}", b"") as response:
+    with urllib.request.urlopen(f"{os.environ['GEVENT_PROVIDER']}/deliveries/{name}", b"") as response:
         return str(response.read().decode())
 
 

@@ -14,7 +14,7 @@ from journal import Accepted, Committed, Intent, Settled, Signal
 from tests.faults.crash.support.lines import append_line
 
 JOURNAL = os.environ.get("PAYMENTS_JOURNAL", "")
-RECIPIENT = os.environ.get("PAYMENTS_RECIPIENT", "")
+PROVIDER = os.environ.get("PAYMENTS_PROVIDER", "")
 WAIT_TIMEOUT = float(os.environ.get("PAYMENTS_WAIT_TIMEOUT", "60"))
 STREAM = "payments"
 
@@ -37,10 +37,10 @@ def open_journal() -> journal.Journal:
     return journal.open(JOURNAL, operation=Payment, wait_timeout=WAIT_TIMEOUT)
 
 
-def call_recipient(path: str, body: Any = None) -> Any:
+def call_provider(path: str, body: Any = None) -> Any:
     """Send a POST request if there is a body, otherwise a GET request. Return the decoded response."""
     data = None if body is None else json.dumps(body).encode()
-    with urllib.request.urlopen(urllib.request.Request(RECIPIENT + quote(path), data)) as response:
+    with urllib.request.urlopen(urllib.request.Request(PROVIDER + quote(path), data)) as response:
         return json.load(response)
 
 
@@ -49,10 +49,10 @@ def intents(committed: Committed) -> list[Intent]:
 
     def run() -> Any:
         record_event("running", name=payment.name)
-        return call_recipient(f"/deliveries/{payment.name}", {"cents": payment.cents})["id"]
+        return call_provider(f"/deliveries/{payment.name}", {"cents": payment.cents})["id"]
 
     def reconcile(signal: Signal) -> Any:
-        return next(iter(call_recipient(f"/deliveries/{payment.name}")["ids"]), None)
+        return next(iter(call_provider(f"/deliveries/{payment.name}")["ids"]), None)
 
     return [Intent(key_of(payment.name), run, reconcile)]
 

@@ -1,4 +1,4 @@
-"""An HTTP recipient and a wrapper for server processes."""
+"""An HTTP provider and a wrapper for server processes."""
 
 import contextlib
 import json
@@ -18,8 +18,8 @@ from tests.faults.crash.support.lines import read_lines
 from tests.support.threads import TIMEOUT_SECONDS
 
 
-class Recipient:
-    """An HTTP recipient that does not deduplicate.
+class Provider:
+    """An HTTP provider that does not deduplicate.
 
     `POST /deliveries/NAME` delivers, `GET /deliveries/NAME` lists deliveries, and `GET /gates/NAME` only waits.
     """
@@ -85,16 +85,16 @@ class Recipient:
         self._changed.wait_for(lambda: name not in self._held)
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
-        recipient = self
+        provider = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 _, kind, name = unquote(self.path).split("/", 2)
-                self.respond({"ids": recipient.deliveries(name)} if kind == "deliveries" else recipient.visit(name))
+                self.respond({"ids": provider.deliveries(name)} if kind == "deliveries" else provider.visit(name))
 
             def do_POST(self) -> None:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                self.respond(recipient.deliver(unquote(self.path).split("/", 2)[2]))
+                self.respond(provider.deliver(unquote(self.path).split("/", 2)[2]))
 
             def respond(self, value: Any) -> None:
                 body = json.dumps(value).encode()
@@ -111,12 +111,12 @@ class Recipient:
         return Handler
 
 
-def environment_of(directory: Path, recipient: Recipient) -> dict[str, str]:
+def environment_of(directory: Path, provider: Provider) -> dict[str, str]:
     return {
         **os.environ,
         "PAYMENTS_JOURNAL": str(directory / "journal"),
         "PAYMENTS_EVENTS": str(directory / "events.jsonl"),
-        "PAYMENTS_RECIPIENT": recipient.url,
+        "PAYMENTS_PROVIDER": provider.url,
     }
 
 
@@ -128,12 +128,12 @@ def kill_process_group(pid: int) -> None:
 class Server:
     """A server process. The test owns the listening socket, so the port stays reserved across restarts."""
 
-    def __init__(self, directory: Path, recipient: Recipient) -> None:
+    def __init__(self, directory: Path, provider: Provider) -> None:
         self.journal = directory / "journal"
         self._events = directory / "events.jsonl"
         self._log = directory / "server.log"
         self._directory = directory
-        self._recipient = recipient
+        self._provider = provider
         self._socket = socket.create_server(("127.0.0.1", 0), backlog=128)
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -157,7 +157,7 @@ class Server:
             self._process = subprocess.Popen(
                 [argument.format(fd=descriptor) for argument in command],
                 cwd=self._directory,
-                env={**environment_of(self._directory, self._recipient), **environment},
+                env={**environment_of(self._directory, self._provider), **environment},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

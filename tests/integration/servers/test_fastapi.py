@@ -13,7 +13,7 @@ import journal
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 from .payments import Payment
-from .support import Recipient, Server
+from .support import Provider, Server
 
 CLEAN_EXITS = {0, -signal.SIGTERM}
 """Newer versions of uvicorn re-raise SIGTERM after a graceful shutdown."""
@@ -82,11 +82,11 @@ def proofs(responses: list[Any]) -> list[str]:
     return [response.json()["proof"] for response in responses]
 
 
-def start_orphaned_run(server: Server, recipient: Recipient, name: str) -> None:
-    """Start an effect that blocks at the recipient, and cancel its handler."""
-    recipient.hold(name)
+def start_orphaned_run(server: Server, provider: Provider, name: str) -> None:
+    """Start an effect that blocks at the provider, and cancel its handler."""
+    provider.hold(name)
     post_concurrently(
-        server, [f"/streams/{name}"], until=lambda: recipient.wait_until_delivered(name), disconnect_count=1
+        server, [f"/streams/{name}"], until=lambda: provider.wait_until_delivered(name), disconnect_count=1
     )
     wait_until(lambda: len(server.events("cancelled")) == 1)
 
@@ -98,151 +98,149 @@ def check_journal(server: Server, *names: str) -> None:
         assert list(j.verify()) == []
 
 
-def test_run_continues_after_the_client_disconnects(server: Server, recipient: Recipient) -> None:
+def test_run_continues_after_the_client_disconnects(server: Server, provider: Provider) -> None:
     start(server)
-    recipient.hold("slow")
+    provider.hold("slow")
     post_concurrently(
-        server, ["/payments/slow"], until=lambda: recipient.wait_until_delivered("slow"), disconnect_count=1
+        server, ["/payments/slow"], until=lambda: provider.wait_until_delivered("slow"), disconnect_count=1
     )
 
     assert phase(server, "slow") == "intent"
-    recipient.release()
+    provider.release()
     wait_until(lambda: phase(server, "slow") == "accepted")
 
-    assert proofs([pay(server, "slow")]) == recipient.deliveries("slow") == ["delivery-1"]
+    assert proofs([pay(server, "slow")]) == provider.deliveries("slow") == ["delivery-1"]
     assert pay(server, "slow").json()["via"] == "run"
 
 
-def test_run_continues_after_the_handler_is_cancelled(server: Server, recipient: Recipient) -> None:
+def test_run_continues_after_the_handler_is_cancelled(server: Server, provider: Provider) -> None:
     start(server)
-    start_orphaned_run(server, recipient, "slow")
+    start_orphaned_run(server, provider, "slow")
 
     assert phase(server, "slow") == "intent"
-    recipient.release()
+    provider.release()
     wait_until(lambda: phase(server, "slow") == "accepted")
 
-    assert proofs([pay(server, "slow")]) == recipient.deliveries("slow") == ["delivery-1"]
+    assert proofs([pay(server, "slow")]) == provider.deliveries("slow") == ["delivery-1"]
     assert pay(server, "slow").json()["via"] == "run"
 
 
-def test_repeated_request_joins_the_running_effect(server: Server, recipient: Recipient) -> None:
+def test_repeated_request_joins_the_running_effect(server: Server, provider: Provider) -> None:
     start(server)
-    start_orphaned_run(server, recipient, "slow")
+    start_orphaned_run(server, provider, "slow")
 
-    repeated = post_concurrently(
-        server, ["/payments/slow"] * 5 + ["/payments/slow?within=0.05"], then=recipient.release
-    )
+    repeated = post_concurrently(server, ["/payments/slow"] * 5 + ["/payments/slow?within=0.05"], then=provider.release)
 
     assert repeated[-1].status_code in {200, 202}
     assert proofs(repeated[:5]) == ["delivery-1"] * 5
-    assert recipient.deliveries("slow") == ["delivery-1"]
+    assert provider.deliveries("slow") == ["delivery-1"]
 
 
-def test_run_continues_after_the_caller_times_out(server: Server, recipient: Recipient) -> None:
+def test_run_continues_after_the_caller_times_out(server: Server, provider: Provider) -> None:
     start(server)
-    recipient.hold("slow")
+    provider.hold("slow")
 
-    while not recipient.deliveries("slow"):  # the timeout may expire before the effect starts
+    while not provider.deliveries("slow"):  # the timeout may expire before the effect starts
         assert pay(server, "slow", within=0.05).status_code == 202
-    recipient.release()
+    provider.release()
     wait_until(lambda: phase(server, "slow") == "accepted")
 
-    assert proofs([pay(server, "slow", within=TIMEOUT_SECONDS)]) == recipient.deliveries("slow") == ["delivery-1"]
+    assert proofs([pay(server, "slow", within=TIMEOUT_SECONDS)]) == provider.deliveries("slow") == ["delivery-1"]
 
 
-def test_tasks_and_threads_share_one_run(server: Server, recipient: Recipient) -> None:
+def test_tasks_and_threads_share_one_run(server: Server, provider: Provider) -> None:
     start(server)
-    recipient.hold("shared")
+    provider.hold("shared")
 
     responses = post_concurrently(
         server,
         ["/payments/shared", "/threads/shared"] * 5,
-        until=lambda: recipient.wait_until_delivered("shared"),
-        then=recipient.release,
+        until=lambda: provider.wait_until_delivered("shared"),
+        then=provider.release,
     )
 
     assert proofs(responses) == ["delivery-1"] * 10
-    assert recipient.deliveries("shared") == ["delivery-1"]
+    assert provider.deliveries("shared") == ["delivery-1"]
 
 
-def test_sigterm_lets_pending_requests_finish(server: Server, recipient: Recipient) -> None:
+def test_sigterm_lets_pending_requests_finish(server: Server, provider: Provider) -> None:
     start(server)
-    recipient.hold("slow")
+    provider.hold("slow")
 
     def terminate() -> None:
         server.send(signal.SIGTERM)
         wait_until(lambda: "Shutting down" in server.log())
-        recipient.release()
+        provider.release()
 
     responses = post_concurrently(
-        server, ["/payments/slow"], until=lambda: recipient.wait_until_delivered("slow"), then=terminate
+        server, ["/payments/slow"], until=lambda: provider.wait_until_delivered("slow"), then=terminate
     )
 
     assert server.wait_for_exit() in CLEAN_EXITS
     assert len(server.events("closed")) == 1
-    assert proofs(responses) == recipient.deliveries("slow") == ["delivery-1"]
+    assert proofs(responses) == provider.deliveries("slow") == ["delivery-1"]
     check_journal(server, "slow")
 
 
-def test_close_waits_for_a_run_without_a_caller(server: Server, recipient: Recipient) -> None:
+def test_close_waits_for_a_run_without_a_caller(server: Server, provider: Provider) -> None:
     start(server)
-    start_orphaned_run(server, recipient, "slow")
+    start_orphaned_run(server, provider, "slow")
 
     server.send(signal.SIGTERM)
     wait_until(lambda: len(server.events("closing")) == 1)
     assert server.is_running
     assert server.events("closed") == []
-    recipient.release()
+    provider.release()
 
     assert server.wait_for_exit() in CLEAN_EXITS
     assert len(server.events("closed")) == 1
-    assert recipient.deliveries("slow") == ["delivery-1"]
+    assert provider.deliveries("slow") == ["delivery-1"]
     check_journal(server, "slow")
 
 
-def test_close_waits_for_a_run_after_the_graceful_shutdown_timeout(server: Server, recipient: Recipient) -> None:
+def test_close_waits_for_a_run_after_the_graceful_shutdown_timeout(server: Server, provider: Provider) -> None:
     start(server, "--timeout-graceful-shutdown", "1")
-    recipient.hold("slow")
+    provider.hold("slow")
 
     def terminate() -> None:
         server.send(signal.SIGTERM)
         wait_until(lambda: len(server.events("closing")) == len(server.events("cancelled")) == 1)
-        recipient.release()
+        provider.release()
 
-    post_concurrently(server, ["/payments/slow"], until=lambda: recipient.wait_until_delivered("slow"), then=terminate)
+    post_concurrently(server, ["/payments/slow"], until=lambda: provider.wait_until_delivered("slow"), then=terminate)
 
     assert server.wait_for_exit() in CLEAN_EXITS
     assert len(server.events("closed")) == 1
-    assert recipient.deliveries("slow") == ["delivery-1"]
+    assert provider.deliveries("slow") == ["delivery-1"]
     check_journal(server, "slow")
 
 
-def test_run_abandoned_by_close_is_reconciled_after_restart(server: Server, recipient: Recipient) -> None:
+def test_run_abandoned_by_close_is_reconciled_after_restart(server: Server, provider: Provider) -> None:
     start(server, PAYMENTS_WAIT_TIMEOUT="0.1")
-    start_orphaned_run(server, recipient, "never answered")
+    start_orphaned_run(server, provider, "never answered")
 
     assert server.stop() in CLEAN_EXITS
     assert len(server.events("closed")) == 1
     start(server)
 
     assert [event["reconciled"] for event in server.events("recovered")] == [0, 1]
-    assert proofs([pay(server, "never answered")]) == recipient.deliveries("never answered") == ["delivery-1"]
+    assert proofs([pay(server, "never answered")]) == provider.deliveries("never answered") == ["delivery-1"]
 
 
 @pytest.mark.parametrize("event", ["disconnect", "kill", "terminate"])
 def test_concurrent_payments_are_delivered_once_despite_interruption(
-    server: Server, recipient: Recipient, event: Literal["disconnect", "kill", "terminate"]
+    server: Server, provider: Provider, event: Literal["disconnect", "kill", "terminate"]
 ) -> None:
     names = [f"payment-{number}" for number in range(10)]
     start(server)
-    recipient.hold(*names)
+    provider.hold(*names)
 
     def interrupt() -> None:
         if event == "kill":
             server.kill()
         elif event == "terminate":
             server.send(signal.SIGTERM)
-        recipient.release()
+        provider.release()
         if event in {"kill", "terminate"}:
             server.wait_for_exit()
             start(server)
@@ -251,13 +249,13 @@ def test_concurrent_payments_are_delivered_once_despite_interruption(
     responses = post_concurrently(
         server,
         [f"/{route}/{name}" for name in names] * 5,
-        until=lambda: recipient.wait_until_delivered(*names),
+        until=lambda: provider.wait_until_delivered(*names),
         disconnect_count=25 if event == "disconnect" else 0,
         then=interrupt,
     )
     repeated = post_concurrently(server, [f"/payments/{name}" for name in names] * 5)
 
-    delivered = [recipient.deliveries(name) for name in names]
+    delivered = [provider.deliveries(name) for name in names]
     assert [len(each) for each in delivered] == [1] * 10
     assert proofs(repeated) == [delivery for [delivery] in delivered] * 5
     assert {response.json()["via"] for response in repeated} == {"reconcile" if event == "kill" else "run"}

@@ -5,7 +5,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from .support import Recipient, Server
+from .support import Provider, Server
 
 SLOW_WRITER = """
 from gevent import monkey; monkey.patch_all()
@@ -24,10 +24,10 @@ def test_greenlets_wait_for_a_slow_writer(tmp_path: Path) -> None:
     assert subprocess.check_output([sys.executable, "-c", SLOW_WRITER], cwd=tmp_path) == b"5\n"
 
 
-def test_gevent_workers_answer_all_400_requests(server: Server, recipient: Recipient) -> None:
+def test_gevent_workers_answer_all_400_requests(server: Server, provider: Provider) -> None:
     options = ["-k", "gevent", "-w", "2", "--bind", "fd://{fd}", "--no-control-socket"]
     command = [sys.executable, "-m", "gunicorn", *options, f"{__package__}.gevent_app"]
-    server.start(*command, GEVENT_JOURNAL=str(server.journal), GEVENT_RECIPIENT=recipient.url)
+    server.start(*command, GEVENT_JOURNAL=str(server.journal), GEVENT_PROVIDER=provider.url)
 
     with server.client() as client, ThreadPoolExecutor(40) as pool:
         statuses = list(
@@ -35,4 +35,4 @@ def test_gevent_workers_answer_all_400_requests(server: Server, recipient: Recip
         )
 
     assert statuses == [200] * 400
-    assert [len(recipient.deliveries(str(n))) for n in range(400)] == [1] * 400
+    assert [len(provider.deliveries(str(n))) for n in range(400)] == [1] * 400

@@ -12,25 +12,25 @@ from tests.support.threads import TIMEOUT_SECONDS
 
 from .payments import Payment
 from .pools import COUNT, NAMES, RUNNERS
-from .support import Recipient, environment_of, kill_process_group
+from .support import Provider, environment_of, kill_process_group
 
 
 @pytest.mark.parametrize(
     "method, runner",
     [*(("fork", runner) for runner in RUNNERS), ("spawn", "Pool"), ("forkserver", "ProcessPoolExecutor")],
 )
-def test_parent_and_children_share_a_journal(tmp_path: Path, recipient: Recipient, method: str, runner: str) -> None:
-    recipient.hold(*NAMES)
+def test_parent_and_children_share_a_journal(tmp_path: Path, provider: Provider, method: str, runner: str) -> None:
+    provider.hold(*NAMES)
 
     with subprocess.Popen(
         [sys.executable, "-W", "error", "-m", f"{__package__}.pools", method, runner],
-        env=environment_of(tmp_path, recipient),
+        env=environment_of(tmp_path, provider),
         stdout=subprocess.PIPE,
         start_new_session=True,
     ) as parent:
         try:
-            recipient.wait_until_delivered(*NAMES)  # each child is now running one effect
-            recipient.release()
+            provider.wait_until_delivered(*NAMES)  # each child is now running one effect
+            provider.release()
             printed, _ = parent.communicate(timeout=TIMEOUT_SECONDS)
         finally:
             kill_process_group(parent.pid)
@@ -40,7 +40,7 @@ def test_parent_and_children_share_a_journal(tmp_path: Path, recipient: Recipien
     assert len({response["pid"] for response in results["paid"]} - {parent.pid}) == COUNT
     assert {results["before"]["pid"], results["after"]["pid"]} == {parent.pid}
     names = ["before", *NAMES, "shared", "after"]
-    assert [len(recipient.deliveries(name)) for name in names] == [1] * len(names)
+    assert [len(provider.deliveries(name)) for name in names] == [1] * len(names)
     with journal.open(tmp_path / "journal", operation=Payment) as j:
         assert sorted(committed.operation.name for committed in j.read()) == sorted(names)
         assert {record.phase for record in j.effects()} == {"accepted"}

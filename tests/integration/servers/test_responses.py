@@ -10,8 +10,9 @@ import pydantic
 import pytest
 from fastapi import FastAPI
 
-from journal import App, JobInfo
+from journal import App
 from journal.admin import Admin
+from journal.values import JobInfo
 
 
 class Card(pydantic.BaseModel):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import journal
-from journal import JournalForkedError
+from journal.errors import JournalClosedError
 
 from . import payments
 
@@ -33,14 +33,14 @@ def application(environ: dict[str, Any], start_response: Callable[..., Any]) -> 
     path = environ["PATH_INFO"]
     if path.startswith("/gates/"):
         _, _, gate, path = path.split("/", 3)
-        payments.call_recipient(f"/gates/{gate}")
+        payments.call_provider(f"/gates/{gate}")
     status = "200 OK"
     response: dict[str, Any] = {"pid": os.getpid()}
     if environ["REQUEST_METHOD"] == "POST":
         cents = json.load(environ["wsgi.input"])["cents"]
         try:
             response = payments.pay(handle(), path.rpartition("/")[2], cents)
-        except JournalForkedError as error:
+        except JournalClosedError as error:
             status, response = "500 Internal Server Error", {"pid": os.getpid(), "error": type(error).__name__}
     start_response(status, [("Content-Type", "application/json")])
     return [json.dumps(response).encode()]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import journal
-from journal.testing import FakeRecipient
+from journal.testing import FakeProvider
 
 
-def serve(path: str, recipient: FakeRecipient) -> None:
+def serve(path: str, provider: FakeProvider) -> None:
     """Send one email before recording it and another after recording it."""
     with journal.open(path) as j:
         if not list(j.read()):
-            recipient.deliver("after")
+            provider.deliver("after")
             j.append("done", {}, op_id="1")
-            recipient.deliver("before")
+            provider.deliver("before")

@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 
 from journal import App, current_attempt
-from journal.testing import FakeRecipient, ManualClock, crash_points, fast_forward
+from journal.testing import FakeProvider, ManualClock, crash_points, fast_forward
 
 app = App("/nonexistent/production.journal")
-mailer = FakeRecipient(proves_absence=True)
+mailer = FakeProvider(proves_absence=True)
 
 
 @app.effect(once_per=lambda kind: kind)

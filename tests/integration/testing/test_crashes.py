@@ -26,7 +26,7 @@ import pytest
 
 import journal
 from journal import Found, Intent, NotPerformed
-from journal.testing import CrashReport, FakeRecipient, Violation, after_crash, crash_points
+from journal.testing import CrashReport, FakeProvider, Violation, after_crash, crash_points
 from journal.testing.memory import temporary_directory
 from journal.testing.processes import Write, run_in_child
 from tests.integration.testing import shop
@@ -34,10 +34,10 @@ from tests.integration.testing import shop
 KEY = "charge-7"
 
 
-def charge_service(path: str, recipient: FakeRecipient, reconcile: Callable[[Any], Any] | None) -> None:
+def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[Any], Any] | None) -> None:
 
     def intents(_committed: journal.Committed) -> list[Intent]:
-        return [Intent(KEY, run=lambda: recipient.deliver(KEY), reconcile=reconcile)]
+        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile)]
 
     with journal.open(path) as j:
         j.append("orders", {"total": 300}, op_id="7")
@@ -45,10 +45,10 @@ def charge_service(path: str, recipient: FakeRecipient, reconcile: Callable[[Any
 
 
 def test_correct_reconcile_never_duplicates_or_loses() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     report = crash_points(
-        partial(charge_service, recipient=recipient, reconcile=lambda signal: recipient.find(KEY)), recipient
+        partial(charge_service, provider=provider, reconcile=lambda signal: provider.find(KEY)), provider
     )
 
     assert (report.duplicated, report.lost, report.overlooked, report.unreached, report.skipped) == ([], [], [], [], 0)
@@ -57,16 +57,16 @@ def test_correct_reconcile_never_duplicates_or_loses() -> None:
 
 
 @pytest.mark.parametrize(
-    "recipient, has_reconcile",
-    [(FakeRecipient(deduplicates=True), False), (FakeRecipient(proves_absence=True), True)],
+    "provider, has_reconcile",
+    [(FakeProvider(deduplicates=True), False), (FakeProvider(proves_absence=True), True)],
     ids=["deduplicates", "proves absence"],
 )
 def test_deduplication_or_proof_of_absence_leaves_nothing_uncertain(
-    recipient: FakeRecipient, has_reconcile: bool
+    provider: FakeProvider, has_reconcile: bool
 ) -> None:
-    reconcile = (lambda signal: recipient.find(KEY)) if has_reconcile else None
+    reconcile = (lambda signal: provider.find(KEY)) if has_reconcile else None
 
-    report = crash_points(partial(charge_service, recipient=recipient, reconcile=reconcile), recipient, points_max=10)
+    report = crash_points(partial(charge_service, provider=provider, reconcile=reconcile), provider, points_max=10)
 
     assert (report.duplicated, report.lost, report.uncertain) == ([], [], [])
 
@@ -76,11 +76,11 @@ def assume_not_performed(_signal: object) -> None:
 
 
 def test_treating_not_found_as_not_performed_duplicates_a_late_request() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     report = crash_points(
-        partial(charge_service, recipient=recipient, reconcile=unsafe_reconcile(recipient.find)),
-        recipient,
+        partial(charge_service, provider=provider, reconcile=unsafe_reconcile(provider.find)),
+        provider,
         points_max=1,
     )
 
@@ -102,7 +102,7 @@ def unsafe_reconcile(find: Callable[[str], str | int | None]) -> Callable[[Any],
 
 
 def test_crash_between_two_deliveries_on_one_line_loses_the_second(only_crash: Callable[[int], None]) -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient()
+    bank, mailer = FakeProvider(), FakeProvider()
     only_crash(2)
 
     def scenario(path: str) -> None:
@@ -119,35 +119,35 @@ def test_crash_between_two_deliveries_on_one_line_loses_the_second(only_crash: C
 
 
 def test_repeated_request_does_not_compensate_for_an_omitted_one(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(2)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.run_effect(KEY, lambda: [recipient.deliver(part) for part in "ab"[: 2 - len(recipient.deliveries())]])
+            j.run_effect(KEY, lambda: [provider.deliver(part) for part in "ab"[: 2 - len(provider.deliveries())]])
 
-    report = crash_points(scenario, recipient, key_of=lambda _: KEY)
+    report = crash_points(scenario, provider, key_of=lambda _: KEY)
 
-    assert recipient.deliveries() == {"a": 2}
+    assert provider.deliveries() == {"a": 2}
     assert [(violation.key, violation.count, violation.expected) for violation in report.duplicated] == [(KEY, 2, 1)]
 
 
 @pytest.mark.parametrize("tries", [1, 2])
 def test_injected_fault_occurs_once_per_trial(tries: int) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
-        recipient.fail_next(TimeoutError)
+        provider.fail_next(TimeoutError)
         with journal.open(path) as j:
             for key in "ab" * tries:
                 with contextlib.suppress(TimeoutError):
-                    j.run_effect(key, partial(recipient.deliver, key))
+                    j.run_effect(key, partial(provider.deliver, key))
 
-    crash_points(scenario, recipient, points_max=4).check()
+    crash_points(scenario, provider, points_max=4).check()
 
 
 def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int], None]) -> None:
-    bank, mailer = FakeRecipient(proves_absence=True), FakeRecipient(deduplicates=True)
+    bank, mailer = FakeProvider(proves_absence=True), FakeProvider(deduplicates=True)
     only_crash(1)
 
     def scenario(path: str) -> None:
@@ -166,20 +166,20 @@ def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int]
         crash_points(scenario, bank, mailer).check()
 
 
-@pytest.mark.parametrize("recipient", [FakeRecipient(), FakeRecipient(proves_absence=True)])
-def test_swallowed_error_is_lost_without_a_crash(recipient: FakeRecipient) -> None:
+@pytest.mark.parametrize("provider", [FakeProvider(), FakeProvider(proves_absence=True)])
+def test_swallowed_error_is_lost_without_a_crash(provider: FakeProvider) -> None:
 
     def send() -> str:
         with contextlib.suppress(ConnectionError):
-            return recipient.deliver(KEY)
+            return provider.deliver(KEY)
         return "sent"
 
     def scenario(path: str) -> None:
-        recipient.fail_next(is_done=False)
+        provider.fail_next(is_done=False)
         with journal.open(path) as j:
-            j.effect(KEY, run=send, reconcile=lambda _: recipient.find(KEY))
+            j.effect(KEY, run=send, reconcile=lambda _: provider.find(KEY))
 
-    report = crash_points(scenario, recipient, points_max=5)
+    report = crash_points(scenario, provider, points_max=5)
 
     assert [(violation.key, violation.count, violation.number) for violation in report.lost] == [(KEY, 0, 0)]
     assert (report.duplicated, report.unsettled) == ([], [])
@@ -191,12 +191,12 @@ def test_swallowed_error_is_lost_without_a_crash(recipient: FakeRecipient) -> No
 
 @pytest.mark.parametrize("failing_key", "ab")
 def test_cursor_saved_past_a_failed_effect_leaves_it_unsettled(failing_key: str) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def send(key: str) -> str:
         if key == failing_key:
-            recipient.fail_next(NotPerformed)
-        return recipient.deliver(key)
+            provider.fail_next(NotPerformed)
+        return provider.deliver(key)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
@@ -206,72 +206,72 @@ def test_cursor_saved_past_a_failed_effect_leaves_it_unsettled(failing_key: str)
             )
             j.save_cursor("mail", j.head())
 
-    report = crash_points(scenario, recipient, points_max=10)
+    report = crash_points(scenario, provider, points_max=10)
 
     assert [(violation.key, violation.number) for violation in report.unsettled] == [(failing_key, 0)]
     assert (report.duplicated, report.lost) == ([], [])
 
 
 def test_unused_fault_is_discarded_after_the_trial() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.run_effect(KEY, lambda: recipient.deliver(KEY))
-        recipient.fail_next()
+            j.run_effect(KEY, lambda: provider.deliver(KEY))
+        provider.fail_next()
 
-    crash_points(scenario, recipient, points_max=1).check()
+    crash_points(scenario, provider, points_max=1).check()
 
-    assert recipient.deliver("next")
+    assert provider.deliver("next")
 
 
 def test_duplicate_with_a_random_key_is_detected() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             key = j.step("key", lambda: uuid.uuid4().hex)
-            j.effect(KEY, run=lambda: recipient.deliver(key), reconcile=unsafe_reconcile(lambda _: recipient.find(key)))
+            j.effect(KEY, run=lambda: provider.deliver(key), reconcile=unsafe_reconcile(lambda _: provider.find(key)))
 
-    report = crash_points(scenario, recipient, points_max=1, key_of=lambda _: KEY)
+    report = crash_points(scenario, provider, points_max=1, key_of=lambda _: KEY)
 
     assert [(violation.key, violation.count, violation.expected) for violation in report.duplicated] == [(KEY, 2, 1)]
 
 
 def test_duplicate_without_a_crash_raises() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.run_effect(KEY, lambda: recipient.deliver(KEY) and recipient.deliver(KEY))
+            j.run_effect(KEY, lambda: provider.deliver(KEY) and provider.deliver(KEY))
 
     with pytest.raises(RuntimeError, match=f"'{KEY}' is duplicated even without a crash; send each effect once"):
-        crash_points(scenario, recipient)
+        crash_points(scenario, provider)
 
 
 @pytest.mark.parametrize("error", [None, NotPerformed], ids=["resends", "raises NotPerformed"])
 def test_treating_a_timeout_as_not_performed_raises(error: type[Exception] | None) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def send() -> str:
         try:
-            return recipient.deliver(KEY)
+            return provider.deliver(KEY)
         except TimeoutError:
             if error:
                 raise error from None
-            return recipient.deliver(KEY)
+            return provider.deliver(KEY)
 
     def scenario(path: str) -> None:
-        recipient.fail_next(TimeoutError)
+        provider.fail_next(TimeoutError)
         with journal.open(path) as j, contextlib.suppress(journal.EffectFailedError):
-            j.effect(KEY, run=send, reconcile=lambda _: recipient.find(KEY))
+            j.effect(KEY, run=send, reconcile=lambda _: provider.find(KEY))
 
     with pytest.raises(RuntimeError, match=r"even without a crash; .* let `run` propagate"):
-        crash_points(scenario, recipient)
+        crash_points(scenario, provider)
 
 
 def test_scenario_may_exit_while_an_effect_is_uncertain() -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient(deduplicates=True)
+    bank, mailer = FakeProvider(), FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
@@ -288,21 +288,21 @@ def test_scenario_may_exit_while_an_effect_is_uncertain() -> None:
 
 
 def test_exception_while_an_effect_is_uncertain_raises() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            charge = j.effect(KEY, run=lambda: recipient.deliver(KEY), reconcile=lambda _: recipient.find(KEY))
+            charge = j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda _: provider.find(KEY))
             assert charge.proof  # type: ignore[union-attr]  # the bug under test
 
     with pytest.raises(RuntimeError, match=r"(?s)after crash 1 .* no attribute 'proof'.*call `sys.exit`"):
-        crash_points(scenario, recipient, points_max=1)
+        crash_points(scenario, provider, points_max=1)
 
 
 def test_delivery_made_only_after_a_crash_is_duplicated() -> None:
-    bank, alerts = FakeRecipient(), FakeRecipient()
+    bank, alerts = FakeProvider(), FakeProvider()
 
-    def scenario(path: str, again: FakeRecipient) -> None:
+    def scenario(path: str, again: FakeProvider) -> None:
         with journal.open(path) as j:
             charge = j.effect(KEY, run=lambda: bank.deliver(KEY), reconcile=lambda _: bank.find(KEY))
             if not isinstance(charge, journal.Accepted):
@@ -316,17 +316,17 @@ def test_delivery_made_only_after_a_crash_is_duplicated() -> None:
     crash_points(partial(scenario, again=alerts), bank, points_max=1).check()
 
 
-def failing_reconcile(recipient: FakeRecipient, _signal: object) -> Any:
-    found: Any = recipient.find(KEY)
+def failing_reconcile(provider: FakeProvider, _signal: object) -> Any:
+    found: Any = provider.find(KEY)
     return found and found["id"]
 
 
 def test_failing_reconcile_leaves_the_effect_unsettled(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(2)
 
     report = crash_points(
-        partial(charge_service, recipient=recipient, reconcile=partial(failing_reconcile, recipient)), recipient
+        partial(charge_service, provider=provider, reconcile=partial(failing_reconcile, provider)), provider
     )
 
     assert [(violation.key, violation.count, violation.expected) for violation in report.unsettled] == [(KEY, 1, 1)]
@@ -345,19 +345,19 @@ def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[Any],
         j.recover(intents=intents, on_uncertain="accept", **policies)
 
 
-def deliver_then_time_out(recipient: FakeRecipient, key: str) -> Any:
-    raise TimeoutError(recipient.deliver(key))
+def deliver_then_time_out(provider: FakeProvider, key: str) -> Any:
+    raise TimeoutError(provider.deliver(key))
 
 
-def deliver_then_misparse(recipient: FakeRecipient, key: str) -> Any:
-    answer: Any = recipient.deliver(key)
+def deliver_then_misparse(provider: FakeProvider, key: str) -> Any:
+    answer: Any = provider.deliver(key)
     return answer["id"]
 
 
-def reject_b(recipient: FakeRecipient, key: str) -> str:
+def reject_b(provider: FakeProvider, key: str) -> str:
     if key == "b":
         raise NotPerformed("no such address")
-    return recipient.deliver(key)
+    return provider.deliver(key)
 
 
 @pytest.mark.parametrize(
@@ -376,18 +376,16 @@ def reject_b(recipient: FakeRecipient, key: str) -> str:
 def test_effect_unsettled_without_a_crash_is_reported_with_its_error(
     run: Callable[..., Any], reconcile: Callable[[Any], Any] | None, message: str
 ) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
-    report = crash_points(
-        partial(recover_two, run=partial(run, recipient), reconcile=reconcile), recipient, points_max=1
-    )
+    report = crash_points(partial(recover_two, run=partial(run, provider), reconcile=reconcile), provider, points_max=1)
 
     assert [(violation.number, violation.point) for violation in report.unsettled] == [(0, "")]
     with pytest.raises(AssertionError, match=f"unsettled: {message}"):
         report.check()
 
 
-def pass_failed(_intent: Intent, record: journal.EffectRecord | None) -> str:
+def pass_failed(_intent: Intent, record: journal.values.EffectRecord | None) -> str:
     return "pass" if record is not None and record.phase == "failed" else "retry"
 
 
@@ -403,7 +401,7 @@ def retry_then_pass(path: str, run: Callable[[str], Any]) -> None:
     recover_two(path, run, None, on_unresolved="pass")
 
 
-def pass_after_three_attempts(_intent: Intent, record: journal.EffectRecord | None) -> str:
+def pass_after_three_attempts(_intent: Intent, record: journal.values.EffectRecord | None) -> str:
     return "pass" if record is not None and record.attempts == 3 else "retry"
 
 
@@ -419,19 +417,19 @@ def pass_after_three_attempts(_intent: Intent, record: journal.EffectRecord | No
     ids=["tried and passed", "given up", "passed", "passed with reconcile", "caught"],
 )
 def test_continuing_after_a_permanent_failure_passes(service: Callable[..., None]) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
-    crash_points(partial(service, run=partial(reject_b, recipient)), recipient, points_max=4).check()
+    crash_points(partial(service, run=partial(reject_b, provider)), provider, points_max=4).check()
 
 
 def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def reconcile(signal: journal.Signal) -> str | None:
-        return recipient.find(signal.key) if signal.key == "a" else str(int("no answer"))
+        return provider.find(signal.key) if signal.key == "a" else str(int("no answer"))
 
-    service = partial(recover_two, run=partial(reject_b, recipient), reconcile=reconcile, on_unresolved=pass_failed)
-    report = crash_points(service, recipient, points_max=10)
+    service = partial(recover_two, run=partial(reject_b, provider), reconcile=reconcile, on_unresolved=pass_failed)
+    report = crash_points(service, provider, points_max=10)
 
     assert {violation.key for violation in report.unsettled} == {"b"}
     assert 0 not in {violation.number for violation in report.unsettled}
@@ -439,51 +437,51 @@ def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
 
 @pytest.mark.parametrize("is_done, exits", [(True, False), (False, False), (True, True)])
 def test_uncertain_outcome_without_a_crash_passes(is_done: bool, exits: bool) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
-        recipient.fail_next(TimeoutError, is_done=is_done)
+        provider.fail_next(TimeoutError, is_done=is_done)
         with journal.open(path) as j:
             for key in "ab":
                 while (record := j.record(key)) is None or record.phase == "intent":
                     with contextlib.suppress(journal.EffectUnresolvedError):
-                        j.effect(key, run=partial(recipient.deliver, key), reconcile=lambda _: None)
+                        j.effect(key, run=partial(provider.deliver, key), reconcile=lambda _: None)
                 if exits and list(j.effects(phase="uncertain")):
                     sys.exit("settle it first")
 
-    crash_points(scenario, recipient, points_max=4).check()
+    crash_points(scenario, provider, points_max=4).check()
 
 
 def test_effect_that_is_never_retried_is_unsettled(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
     only_crash(2)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             if j.record(KEY) is None:
-                j.run_effect(KEY, lambda: recipient.deliver(KEY))
+                j.run_effect(KEY, lambda: provider.deliver(KEY))
 
     with pytest.raises(AssertionError, match=r"unsettled: .* not retried after a restart"):
-        crash_points(scenario, recipient).check()
+        crash_points(scenario, provider).check()
 
 
 def test_duplicate_on_the_second_restart_is_detected() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             for record in list(j.effects(phase="uncertain")):
                 j.clear_effect(record.key, reason="again")
-            j.effect(KEY, run=lambda: recipient.deliver(KEY), reconcile=lambda _: recipient.find(KEY))
+            j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda _: provider.find(KEY))
 
-    assert [violation.count for violation in crash_points(scenario, recipient, points_max=1).duplicated] == [2]
+    assert [violation.count for violation in crash_points(scenario, provider, points_max=1).duplicated] == [2]
 
 
 def test_scenario_may_spread_its_work_over_restarts() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def intents(committed: journal.Committed) -> list[Intent]:
-        return [Intent(committed.op_id, run=lambda: recipient.deliver(committed.op_id))]
+        return [Intent(committed.op_id, run=lambda: provider.deliver(committed.op_id))]
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
@@ -491,37 +489,37 @@ def test_scenario_may_spread_its_work_over_restarts() -> None:
                 j.append("orders", number, op_id=str(number))
             j.save_cursor("done", j.recover(j.cursor("done"), intents=intents, limit=1))
 
-    crash_points(scenario, recipient, points_max=2).check()
+    crash_points(scenario, provider, points_max=2).check()
 
 
 def test_crash_points_works_in_a_thread_pool() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     report = asyncio.run(
-        asyncio.to_thread(crash_points, partial(deliver_once, recipient=recipient), recipient, points_max=1)
+        asyncio.to_thread(crash_points, partial(deliver_once, provider=provider), provider, points_max=1)
     )
 
     assert report.crash_count == 1
 
 
 def test_concurrent_request_in_transit_is_not_overlooked(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient(seconds=0.1)
+    provider = FakeProvider(seconds=0.1)
     only_crash(2)
 
     def settle(j: journal.Journal, key: str) -> None:
-        j.effect(key, run=lambda: recipient.deliver(key), reconcile=lambda _: recipient.find(key))
+        j.effect(key, run=lambda: provider.deliver(key), reconcile=lambda _: provider.find(key))
 
     def scenario(path: str) -> None:
         with journal.open(path) as j, ThreadPoolExecutor(2) as threads:
             list(threads.map(partial(settle, j), "ab"))
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
     assert (report.crash_count, report.duplicated, report.lost, report.overlooked) == (1, [], [], [])
 
 
 def test_scenario_is_restarted_after_an_idle_start(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
     only_crash(3)
 
     def scenario(path: str) -> None:
@@ -529,24 +527,24 @@ def test_scenario_is_restarted_after_an_idle_start(only_crash: Callable[[int], N
         with starts.open("a") as file:
             file.write("I")
         if starts.stat().st_size != 2:
-            deliver_once(path, recipient)
+            deliver_once(path, provider)
 
-    crash_points(scenario, recipient).check()
+    crash_points(scenario, provider).check()
 
 
 def test_temporary_directories_are_created_in_the_trial_directory() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         with temporary_directory() as directory:
             assert Path(path).parent in directory.parents
-        deliver_once(path, recipient)
+        deliver_once(path, provider)
 
-    crash_points(scenario, recipient, points_max=1).check()
+    crash_points(scenario, provider, points_max=1).check()
 
 
 def test_installed_package_is_reported_as_untraced(tmp_path: Path) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     file = tmp_path / "site-packages" / "service.py"
     file.parent.mkdir()
     file.write_text(
@@ -558,29 +556,29 @@ def test_installed_package_is_reported_as_untraced(tmp_path: Path) -> None:
     service = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(service)
 
-    report = crash_points(partial(service.scenario, run=partial(recipient.deliver, "k")), recipient, points_max=1)
+    report = crash_points(partial(service.scenario, run=partial(provider.deliver, "k")), provider, points_max=1)
 
     assert report.untraced == [str(file)]
     assert "service.py are not crash points" in str(report)
 
 
 def test_code_from_exec_is_reported_as_untraced() -> None:
-    recipient = FakeRecipient()
-    namespace: dict[str, Any] = {"journal": journal, "run": partial(recipient.deliver, "k")}
+    provider = FakeProvider()
+    namespace: dict[str, Any] = {"journal": journal, "run": partial(provider.deliver, "k")}
     exec("def scenario(path):\n    with journal.open(path) as j: j.run_effect('k', run)\n", namespace)
 
-    assert crash_points(namespace["scenario"], recipient, points_max=1).untraced == ["<string>"]
+    assert crash_points(namespace["scenario"], provider, points_max=1).untraced == ["<string>"]
 
 
 def test_check_warns_if_effects_run_only_in_a_subprocess() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
-        worker = multiprocessing.get_context("fork").Process(target=deliver_once, args=(path, recipient))
+        worker = multiprocessing.get_context("fork").Process(target=deliver_once, args=(path, provider))
         worker.start()
         worker.join()
 
-    report = crash_points(scenario, recipient, points_max=2)
+    report = crash_points(scenario, provider, points_max=2)
 
     assert "no crash was injected during `run`" in str(report)
     with pytest.warns(UserWarning, match="no crash was injected during `run`"):
@@ -588,15 +586,15 @@ def test_check_warns_if_effects_run_only_in_a_subprocess() -> None:
 
 
 def test_wrong_reconcile_is_caught() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         for _ in range(1_000):
             pass
         with journal.open(path) as j:
-            j.effect(KEY, run=lambda: recipient.deliver(KEY), reconcile=assume_not_performed)
+            j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=assume_not_performed)
 
-    report = crash_points(scenario, recipient, points_max=6)
+    report = crash_points(scenario, provider, points_max=6)
 
     assert {(violation.key, violation.count, violation.expected) for violation in report.duplicated} == {(KEY, 2, 1)}
     assert report.crash_count == 6
@@ -604,10 +602,10 @@ def test_wrong_reconcile_is_caught() -> None:
 
 
 def test_reconcile_without_a_lookup_is_overlooked_but_passes() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     report = crash_points(
-        partial(charge_service, recipient=recipient, reconcile=lambda signal: None), recipient, points_max=5
+        partial(charge_service, provider=provider, reconcile=lambda signal: None), provider, points_max=5
     )
 
     report.check()
@@ -618,45 +616,43 @@ def test_reconcile_without_a_lookup_is_overlooked_but_passes() -> None:
 @pytest.mark.parametrize(
     "lookup",
     [
-        lambda recipient: recipient.find("charge 7"),
-        lambda recipient: dict(recipient.history()[1:]).get(KEY),
-        lambda recipient: recipient.deliveries().get("charge 7"),
-        lambda recipient: recipient.find(KEY) and None,
+        lambda provider: provider.find("charge 7"),
+        lambda provider: dict(provider.history()[1:]).get(KEY),
+        lambda provider: provider.deliveries().get("charge 7"),
+        lambda provider: provider.find(KEY) and None,
     ],
     ids=["wrong key", "wrong page", "wrong row", "answer dropped"],
 )
 def test_lookup_that_misses_a_delivery_fails_the_check(
-    only_crash: Callable[[int], None], lookup: Callable[[FakeRecipient], Any]
+    only_crash: Callable[[int], None], lookup: Callable[[FakeProvider], Any]
 ) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(2)
 
-    report = crash_points(
-        partial(charge_service, recipient=recipient, reconcile=lambda _: lookup(recipient)), recipient
-    )
+    report = crash_points(partial(charge_service, provider=provider, reconcile=lambda _: lookup(provider)), provider)
 
-    with pytest.raises(AssertionError, match=r"overlooked: 'charge-7': 1 .* queried a recipient that had the delivery"):
+    with pytest.raises(AssertionError, match=r"overlooked: 'charge-7': 1 .* queried a provider that had the delivery"):
         report.check()
 
 
 def test_lookup_of_another_effects_key_fails_the_check(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(2)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             for key in (KEY, "refund-7"):
-                j.effect(key, run=partial(recipient.deliver, key), reconcile=lambda _: recipient.find("refund-7"))
+                j.effect(key, run=partial(provider.deliver, key), reconcile=lambda _: provider.find("refund-7"))
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
-    with pytest.raises(AssertionError, match=r"overlooked: 'charge-7': 1 .* queried a recipient that had the delivery"):
+    with pytest.raises(AssertionError, match=r"overlooked: 'charge-7': 1 .* queried a provider that had the delivery"):
         report.check()
 
 
 @pytest.mark.parametrize("caller", ["coroutine", "thread"])
 def test_wrong_lookup_is_attributed_among_concurrent_reconciles(only_crash: Callable[[int], None], caller: str) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(4)
 
     async def scenario(path: str) -> None:
@@ -664,13 +660,13 @@ def test_wrong_lookup_is_attributed_among_concurrent_reconciles(only_crash: Call
 
             async def settle(key: str, wanted: str) -> None:
                 async def run() -> str:
-                    return recipient.deliver(key)
+                    return provider.deliver(key)
 
                 async def find(_: Any) -> str | None:
                     answer = (
-                        recipient.find(wanted)
+                        provider.find(wanted)
                         if caller == "coroutine"
-                        else await asyncio.to_thread(recipient.find, wanted)
+                        else await asyncio.to_thread(provider.find, wanted)
                     )
                     await asyncio.sleep(0.01)  # let the calls overlap
                     return answer
@@ -679,44 +675,44 @@ def test_wrong_lookup_is_attributed_among_concurrent_reconciles(only_crash: Call
 
             await asyncio.gather(settle(KEY, "charge 7"), settle("mail", "mail"))
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
     assert {(violation.key, bool(violation.reason)) for violation in report.overlooked} == {(KEY, True)}
 
 
 def test_successful_lookup_is_not_attributed_to_another_effect(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(4)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            mail = partial(j.effect, "mail", run=lambda: recipient.deliver("mail"), reconcile=lambda _: None)
-            j.effect(KEY, run=lambda: (recipient.deliver(KEY), mail())[0], reconcile=lambda _: recipient.find(KEY))
+            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda _: None)
+            j.effect(KEY, run=lambda: (provider.deliver(KEY), mail())[0], reconcile=lambda _: provider.find(KEY))
             mail()
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
     report.check()
     assert [violation.key for violation in report.overlooked] == ["mail"]
 
 
 def test_empty_lookup_is_not_attributed_to_another_effect() -> None:
-    recipient = FakeRecipient(proves_absence=True)
+    provider = FakeProvider(proves_absence=True)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            mail = partial(j.effect, "mail", run=lambda: recipient.deliver("mail"), reconcile=lambda _: None)
-            j.effect(KEY, run=lambda: (mail(), recipient.deliver(KEY))[1], reconcile=lambda _: recipient.find(KEY))
+            mail = partial(j.effect, "mail", run=lambda: provider.deliver("mail"), reconcile=lambda _: None)
+            j.effect(KEY, run=lambda: (mail(), provider.deliver(KEY))[1], reconcile=lambda _: provider.find(KEY))
             mail()
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
     report.check()
     assert {violation.key for violation in report.overlooked} == {"mail"}
 
 
-def test_lookup_is_not_attributed_to_another_recipient(only_crash: Callable[[int], None]) -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient()
+def test_lookup_is_not_attributed_to_another_provider(only_crash: Callable[[int], None]) -> None:
+    bank, mailer = FakeProvider(), FakeProvider()
     only_crash(1)
 
     def scenario(path: str) -> None:
@@ -735,7 +731,7 @@ def test_lookup_is_not_attributed_to_another_recipient(only_crash: Callable[[int
 
 
 def test_duplicate_after_an_apparently_complete_recovery_is_detected(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(2)
 
     def scenario(path: str) -> None:
@@ -743,10 +739,10 @@ def test_duplicate_after_an_apparently_complete_recovery_is_detected(only_crash:
             record = j.record("mail")
             if record and record.phase == "accepted" and not record.proof:
                 j.clear_effect("mail", reason="missing proof")
-            run = partial(recipient.deliver, "mail")
-            j.effect("mail", run=run, reconcile=lambda _: Found(None) if recipient.find("mail") else None)
+            run = partial(provider.deliver, "mail")
+            j.effect("mail", run=run, reconcile=lambda _: Found(None) if provider.find("mail") else None)
 
-    report = crash_points(scenario, recipient)
+    report = crash_points(scenario, provider)
 
     assert [(violation.key, violation.count, violation.expected) for violation in report.duplicated] == [("mail", 2, 1)]
 
@@ -754,22 +750,22 @@ def test_duplicate_after_an_apparently_complete_recovery_is_detected(only_crash:
 @pytest.mark.parametrize("has_fault", [False, True])
 @pytest.mark.parametrize("key_of", [None, lambda key: "charge-7"])
 def test_two_effects_with_one_idempotency_key_raise(key_of: Callable[[Any], Any] | None, *, has_fault: bool) -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         if has_fault:
-            recipient.fail_next()
+            provider.fail_next()
         with journal.open(path) as j:
             for key in (KEY, "refund-7"):
                 with contextlib.suppress(ConnectionError):
-                    j.run_effect(key, lambda: recipient.deliver(KEY))
+                    j.run_effect(key, lambda: provider.deliver(KEY))
 
     with pytest.raises(RuntimeError, match=r"effect 'refund-7', and 'charge-7' was deduplicated"):
-        crash_points(scenario, recipient, key_of=key_of)
+        crash_points(scenario, provider, key_of=key_of)
 
 
 def test_saving_a_cursor_counts_as_progress() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
@@ -777,16 +773,16 @@ def test_saving_a_cursor_counts_as_progress() -> None:
                 j.append_all("orders", [("1", {}), ("2", {})])
             settled = j.recover(
                 j.cursor("mails"),
-                intents=lambda committed: [Intent(committed.op_id, run=partial(recipient.deliver, committed.op_id))],
+                intents=lambda committed: [Intent(committed.op_id, run=partial(provider.deliver, committed.op_id))],
                 limit=1,
             )
             j.save_cursor("mails", settled)
 
-    crash_points(scenario, recipient).check()
+    crash_points(scenario, provider).check()
 
 
-def test_recipients_that_share_a_key_need_a_prefix(only_crash: Callable[[int], None]) -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient(deduplicates=True)
+def test_providers_that_share_a_key_need_a_prefix(only_crash: Callable[[int], None]) -> None:
+    bank, mailer = FakeProvider(), FakeProvider(deduplicates=True)
     only_crash(1)
 
     def scenario(path: str, name: Callable[[str], journal.Key]) -> None:
@@ -797,15 +793,15 @@ def test_recipients_that_share_a_key_need_a_prefix(only_crash: Callable[[int], N
     def key_of(key: Any) -> journal.Key:
         return key if isinstance(key, tuple) else ("charge", key)
 
-    with pytest.raises(RuntimeError, match=r"\('mail', '7'\), and several recipients use the key '7'"):
+    with pytest.raises(RuntimeError, match=r"\('mail', '7'\), and several providers use the key '7'"):
         crash_points(partial(scenario, name=str), bank, mailer, key_of=key_of)
     crash_points(partial(scenario, name=lambda key: ("mail", key)), bank, mailer, key_of=key_of).check()
 
 
 def test_deliveries_outside_effects_are_lost_or_duplicated() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
-    report = crash_points(lambda path: shop.serve(path, recipient), recipient)
+    report = crash_points(lambda path: shop.serve(path, provider), provider)
 
     assert {violation.key for violation in report.duplicated} == {"after"}
     assert {violation.key for violation in report.lost} == {"before"}
@@ -813,24 +809,24 @@ def test_deliveries_outside_effects_are_lost_or_duplicated() -> None:
 
 
 def test_scenario_may_be_a_coroutine_function() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     async def scenario(path: str) -> None:
         async with journal.open_async(path) as a:
 
             async def run() -> str:
-                return recipient.deliver(KEY)
+                return provider.deliver(KEY)
 
             await a.effect(KEY, run=run, reconcile=assume_not_performed)
 
-    report = crash_points(scenario, recipient, points_max=6)
+    report = crash_points(scenario, provider, points_max=6)
 
     assert {violation.key for violation in report.duplicated} == {KEY}
 
 
 @pytest.mark.parametrize("maps_keys", [True, False])
 def test_work_after_an_uncertain_effect_is_unreached(maps_keys: bool) -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient()
+    bank, mailer = FakeProvider(), FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
@@ -848,7 +844,7 @@ def test_work_after_an_uncertain_effect_is_unreached(maps_keys: bool) -> None:
 
 
 def test_mismatched_keys_require_key_of(only_crash: Callable[[int], None]) -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient()
+    bank, mailer = FakeProvider(), FakeProvider()
     only_crash(1)
 
     def scenario(path: str) -> None:
@@ -865,7 +861,7 @@ def test_mismatched_keys_require_key_of(only_crash: Callable[[int], None]) -> No
 
 
 def test_effect_uncertain_in_the_baseline_does_not_hide_a_loss(only_crash: Callable[[int], None]) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
     only_crash(-1)
 
     def scenario(path: str) -> None:
@@ -875,9 +871,9 @@ def test_effect_uncertain_in_the_baseline_does_not_hide_a_loss(only_crash: Calla
                     j.effect("a", run=lambda: int("no answer"), reconcile=lambda _: None)
             if not list(j.read()):
                 j.append("orders", 1, op_id="1")
-                recipient.deliver(KEY)
+                provider.deliver(KEY)
 
-    assert [violation.key for violation in crash_points(scenario, recipient).lost] == [KEY]
+    assert [violation.key for violation in crash_points(scenario, provider).lost] == [KEY]
 
 
 def generator(_path: str) -> Iterator[None]:
@@ -888,18 +884,18 @@ async def async_generator(_path: str) -> AsyncIterator[None]:
     yield
 
 
-def deliver_once(path: str, recipient: FakeRecipient, suffix: str = "") -> None:
+def deliver_once(path: str, provider: FakeProvider, suffix: str = "") -> None:
     with journal.open(path + suffix) as j:
-        j.run_effect(KEY, lambda: recipient.deliver(KEY))
+        j.run_effect(KEY, lambda: provider.deliver(KEY))
 
 
-def in_memory(recipient: FakeRecipient, _path: str) -> None:
+def in_memory(provider: FakeProvider, _path: str) -> None:
     with journal.open(":memory:") as j:
-        j.run_effect(KEY, lambda: recipient.deliver(KEY))
+        j.run_effect(KEY, lambda: provider.deliver(KEY))
 
 
-class LocalRecipient:
-    """A recipient whose counts are not visible to other processes."""
+class LocalProvider:
+    """A provider whose counts are not visible to other processes."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
@@ -912,20 +908,20 @@ class LocalRecipient:
 
 
 def test_untestable_scenario_raises() -> None:
-    recipient, stub = FakeRecipient(), LocalRecipient()
+    provider, stub = FakeProvider(), LocalProvider()
 
     def count_inside(path: str) -> None:
-        deliver_once(path, recipient)
+        deliver_once(path, provider)
         stub.counts.update("a")
 
     for idle in (generator, async_generator):
         with pytest.raises(RuntimeError, match="the scenario is a generator"):
-            crash_points(idle, recipient)
-    with pytest.raises(RuntimeError, match=r"recipient 2 counted no deliveries .* outside the scenario's process"):
-        crash_points(count_inside, recipient, stub)
-    for scenario in (partial(deliver_once, recipient=recipient, suffix="-other"), partial(in_memory, recipient)):
+            crash_points(idle, provider)
+    with pytest.raises(RuntimeError, match=r"provider 2 counted no deliveries .* outside the scenario's process"):
+        crash_points(count_inside, provider, stub)
+    for scenario in (partial(deliver_once, provider=provider, suffix="-other"), partial(in_memory, provider)):
         with pytest.raises(RuntimeError, match="no journal at the path it received"):
-            crash_points(scenario, recipient)
+            crash_points(scenario, provider)
 
 
 @pytest.mark.parametrize(
@@ -940,33 +936,33 @@ def test_untestable_scenario_raises() -> None:
 )
 def test_invalid_option_is_named(arguments: dict[str, Any], error: type[Exception]) -> None:
     with pytest.raises(error, match=next(iter(arguments))):
-        crash_points(generator, FakeRecipient(), **arguments)
+        crash_points(generator, FakeProvider(), **arguments)
 
 
-def test_invalid_scenario_recipient_or_number_raises_type_error() -> None:
+def test_invalid_scenario_provider_or_number_raises_type_error() -> None:
     invalid: Any = "1"
-    with pytest.raises(TypeError, match="at least one recipient"):
+    with pytest.raises(TypeError, match="at least one provider"):
         crash_points(generator)
-    with pytest.raises(TypeError, match="recipient must have"):
+    with pytest.raises(TypeError, match="provider must have"):
         crash_points(generator, invalid)
     with pytest.raises(TypeError, match="scenario must be"):
-        crash_points(invalid, FakeRecipient())
-    with pytest.raises(TypeError, match="number must be"), after_crash(generator, FakeRecipient(), number=invalid):
+        crash_points(invalid, FakeProvider())
+    with pytest.raises(TypeError, match="number must be"), after_crash(generator, FakeProvider(), number=invalid):
         pass
 
 
 def test_keys_that_differ_between_trials_raise() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+    provider = FakeProvider(deduplicates=True)
 
     def scenario(path: str) -> None:
         key = f"mail-{uuid.uuid4()}"
         with journal.open(path) as j:
             j.append("orders", {}, op_id="7")
-            intents = [Intent(key, lambda: recipient.deliver(key))]
+            intents = [Intent(key, lambda: provider.deliver(key))]
             j.save_cursor("mail", j.recover(j.cursor("mail"), intents=lambda _: intents))
 
     with pytest.raises(RuntimeError, match=r"keys differ between trials: 'mail-.*, then 'mail-"):
-        crash_points(scenario, recipient)
+        crash_points(scenario, provider)
 
 
 def raise_with_running_thread(_path: str) -> None:
@@ -975,23 +971,23 @@ def raise_with_running_thread(_path: str) -> None:
 
 
 def test_failing_scenario_raises_with_its_traceback() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     with pytest.raises(
         RuntimeError, match=r"without a crash, the scenario raised:\n(?s:.*)ValueError: .*no such thing"
     ) as raised:
-        crash_points(lambda path: int("no such thing"), recipient)
+        crash_points(lambda path: int("no such thing"), provider)
     assert str(raised.value).count("File ") == 1  # library frames are omitted
     with pytest.raises(RuntimeError, match=r"without a crash, the scenario raised:\n(?s:.*)SystemExit: not today"):
-        crash_points(lambda path: sys.exit("not today"), recipient)
+        crash_points(lambda path: sys.exit("not today"), provider)
     with pytest.raises(RuntimeError, match="no such thing"):
-        crash_points(raise_with_running_thread, recipient)
+        crash_points(raise_with_running_thread, provider)
     with pytest.raises(RuntimeError, match="terminated with status 0"):
-        crash_points(lambda path: os._exit(0), recipient)
+        crash_points(lambda path: os._exit(0), provider)
     with pytest.raises(RuntimeError, match="terminated with status -9"):
-        crash_points(lambda path: os.kill(os.getpid(), signal.SIGKILL), recipient)
+        crash_points(lambda path: os.kill(os.getpid(), signal.SIGKILL), provider)
     with pytest.raises(RuntimeError, match="created no journal"):
-        crash_points(lambda path: sys.exit(0), recipient)
+        crash_points(lambda path: sys.exit(0), provider)
 
 
 @pytest.mark.parametrize("child", [lambda: None, lambda: int("no such thing")], ids=["returns", "raises"])
@@ -1005,54 +1001,54 @@ def test_forked_child_that_leaves_the_scenario_raises(child: Callable[[], object
             child()
 
     with pytest.raises(RuntimeError, match=r"forked by the scenario .* `os._exit`"):
-        crash_points(scenario, FakeRecipient())
+        crash_points(scenario, FakeProvider())
 
 
 def test_failure_after_a_crash_names_the_crash_point() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             if j.unfinished():
                 raise LookupError("unexpected intent")
-            j.run_effect(KEY, lambda: recipient.deliver(KEY))
+            j.run_effect(KEY, lambda: provider.deliver(KEY))
 
     with pytest.raises(
         RuntimeError, match=r"after crash 1 \(request 'charge-7' in transit\), (?s:.*)unexpected intent"
     ):
-        crash_points(scenario, recipient)
+        crash_points(scenario, provider)
 
 
 def test_after_crash_reproduces_a_crash() -> None:
-    recipient = FakeRecipient()
-    one = partial(deliver_once, recipient=recipient)
+    provider = FakeProvider()
+    one = partial(deliver_once, provider=provider)
 
-    with after_crash(one, recipient, number=1) as path:
+    with after_crash(one, provider, number=1) as path:
         with journal.open(path) as j:
             assert [record.key for record in j.unfinished()] == [KEY]
         one(path)
 
-        assert recipient.deliveries() == {KEY: 2}
+        assert provider.deliveries() == {KEY: 2}
     with (
         pytest.raises(ValueError, match="between 1 and"),
-        after_crash(one, recipient, number=99),
+        after_crash(one, provider, number=99),
     ):
         pass
 
 
 def test_after_crash_raises_if_the_point_is_not_reached(tmp_path: Path) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def scenario(path: str) -> None:
         with journal.open(path) as j:
-            j.run_effect("a", lambda: recipient.deliver("a"))
+            j.run_effect("a", lambda: provider.deliver("a"))
             if not (tmp_path / "seen").exists():
-                j.run_effect("b", lambda: recipient.deliver("b"))
+                j.run_effect("b", lambda: provider.deliver("b"))
         (tmp_path / "seen").touch()
 
     with (
         pytest.raises(RuntimeError, match="finished before crash 3"),
-        after_crash(scenario, recipient, number=3),
+        after_crash(scenario, provider, number=3),
     ):
         pass
 
@@ -1067,15 +1063,15 @@ def test_timeout_reports_the_stack_and_mentions_inherited_locks() -> None:
         with pytest.raises(
             RuntimeError, match=r"(?s)timed out after 1.5 s.*in <lambda>.*lock that another thread held"
         ):
-            crash_points(lambda path: lock.acquire(), FakeRecipient(), timeout=1.5)
+            crash_points(lambda path: lock.acquire(), FakeProvider(), timeout=1.5)
     finally:
         is_over.set()
         thread.join()
 
 
-def test_recipient_behind_a_server_detects_a_wrong_lookup(only_crash: Callable[[int], None]) -> None:
+def test_provider_behind_a_server_detects_a_wrong_lookup(only_crash: Callable[[int], None]) -> None:
     only_crash(2)
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     def serve() -> None:
         while True:
@@ -1083,7 +1079,7 @@ def test_recipient_behind_a_server_detects_a_wrong_lookup(only_crash: Callable[[
                 method, key = connection.recv()
                 if not method:
                     return
-                connection.send(getattr(recipient, method)(key))
+                connection.send(getattr(provider, method)(key))
 
     def call(method: str, key: str) -> Any:
         with Client(listener.address) as connection:
@@ -1097,7 +1093,7 @@ def test_recipient_behind_a_server_detects_a_wrong_lookup(only_crash: Callable[[
     with Listener(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as executor:
         executor.submit(serve)
         try:
-            report = crash_points(scenario, recipient)
+            report = crash_points(scenario, provider)
         finally:
             call("", "")
 

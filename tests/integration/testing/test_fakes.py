@@ -1,4 +1,4 @@
-"""Tests of `FakeRecipient`, `ManualClock` and the fixtures."""
+"""Tests of `FakeProvider`, `ManualClock` and the fixtures."""
 
 from __future__ import annotations
 
@@ -10,65 +10,65 @@ import pytest
 
 import journal
 from journal import EffectUnresolvedError, NotPerformed
-from journal.testing import FakeRecipient, ManualClock
+from journal.testing import FakeProvider, ManualClock
 from journal.testing.memory import temporary_directory
 
 
-def test_each_delivery_has_its_own_receipt(fake_recipient: FakeRecipient) -> None:
-    first, second = fake_recipient.deliver("a"), fake_recipient.deliver("a")
-    fake_recipient.deliver(("b", 1))
+def test_each_delivery_has_its_own_receipt(fake_provider: FakeProvider) -> None:
+    first, second = fake_provider.deliver("a"), fake_provider.deliver("a")
+    fake_provider.deliver(("b", 1))
 
     assert first != second
-    assert fake_recipient.find("a") == first
-    assert fake_recipient.find("c") is None
-    assert fake_recipient.deliveries() == {"a": 2, ("b", 1): 1}
+    assert fake_provider.find("a") == first
+    assert fake_provider.find("c") is None
+    assert fake_provider.deliveries() == {"a": 2, ("b", 1): 1}
 
 
-def test_deduplicating_recipient_returns_the_first_receipt() -> None:
-    recipient = FakeRecipient(deduplicates=True)
+def test_deduplicating_provider_returns_the_first_receipt() -> None:
+    provider = FakeProvider(deduplicates=True)
 
-    assert recipient.deliver("a") == recipient.deliver("a")
-    assert (recipient.deliveries(), recipient.requests()) == ({"a": 1}, {"a": 2})
+    assert provider.deliver("a") == provider.deliver("a")
+    assert (provider.deliveries(), provider.requests()) == ({"a": 1}, {"a": 2})
 
 
 @pytest.mark.parametrize("is_done", [True, False])
 def test_fail_next_fails_one_request(is_done: bool) -> None:
-    recipient = FakeRecipient()
-    recipient.fail_next(TimeoutError, is_done=is_done)
+    provider = FakeProvider()
+    provider.fail_next(TimeoutError, is_done=is_done)
 
     with pytest.raises(TimeoutError, match="after" if is_done else "before"):
-        recipient.deliver("a")
-    assert recipient.deliveries() == ({"a": 1} if is_done else {})
-    recipient.deliver("b")
+        provider.deliver("a")
+    assert provider.deliveries() == ({"a": 1} if is_done else {})
+    provider.deliver("b")
 
-    assert recipient.deliveries().get("b") == 1
+    assert provider.deliveries().get("b") == 1
 
 
 def test_not_performed_is_undelivered_by_default() -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
     for _ in range(2):
         with pytest.raises(NotPerformed, match="before"):
-            recipient.fail_next(NotPerformed)
-            recipient.deliver("a")
-    recipient.fail_next(NotPerformed, is_done=True)
+            provider.fail_next(NotPerformed)
+            provider.deliver("a")
+    provider.fail_next(NotPerformed, is_done=True)
     with pytest.raises(NotPerformed, match="after"):
-        recipient.deliver("a")
+        provider.deliver("a")
 
-    assert recipient.deliveries() == {"a": 1}
+    assert provider.deliveries() == {"a": 1}
 
 
 @pytest.mark.parametrize("error", [KeyError, ConnectionError("x"), "ConnectionError"])
 def test_fail_next_rejects_other_errors(error: Any) -> None:
     with pytest.raises(ValueError, match="ConnectionError, TimeoutError, NotPerformed"):
-        FakeRecipient().fail_next(error)
+        FakeProvider().fail_next(error)
 
 
 @pytest.mark.parametrize("key", [{"a": 1}, 1.5, None, (), "", ("a", True)], ids=repr)
 def test_invalid_key_is_rejected(key: Any) -> None:
-    recipient = FakeRecipient()
+    provider = FakeProvider()
 
-    for call in (recipient.deliver, recipient.find):
+    for call in (provider.deliver, provider.find):
         with pytest.raises((TypeError, ValueError)):
             call(key)
 
@@ -78,82 +78,82 @@ def test_unusable_database_path_is_rejected(tmp_path: Path) -> None:
 
     for name in ("missing/db", "text"):
         with pytest.raises(ValueError, match=f"cannot open the database .*{name}"):
-            FakeRecipient(tmp_path / name)
+            FakeProvider(tmp_path / name)
     with pytest.raises(ValueError, match="cannot open the database"):
-        FakeRecipient("")
+        FakeProvider("")
 
 
 def test_relative_database_path_survives_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    recipient = FakeRecipient(":memory:")
+    provider = FakeProvider(":memory:")
     monkeypatch.chdir("/")
-    recipient.deliver("a")
+    provider.deliver("a")
 
-    assert recipient.deliveries() == {"a": 1}
+    assert provider.deliveries() == {"a": 1}
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), float("inf"), 1e300, "1"])
 def test_invalid_delivery_duration_is_rejected(seconds: Any) -> None:
     with pytest.raises(ValueError, match="between 0 and"):
-        FakeRecipient(seconds=seconds)
+        FakeProvider(seconds=seconds)
 
 
 def test_database_persists_until_cleared(tmp_path: Path) -> None:
-    FakeRecipient(tmp_path / "db").deliver("a")
-    recipient = FakeRecipient(tmp_path / "db")
+    FakeProvider(tmp_path / "db").deliver("a")
+    provider = FakeProvider(tmp_path / "db")
 
-    assert recipient.deliveries() == {"a": 1}
-    recipient.fail_next()
-    recipient.clear()
+    assert provider.deliveries() == {"a": 1}
+    provider.fail_next()
+    provider.clear()
 
-    assert recipient.deliver("a")
+    assert provider.deliver("a")
 
 
 def test_delivery_sleeps_for_the_given_duration(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
     monkeypatch.setattr(time, "sleep", slept.append)
 
-    FakeRecipient(seconds=0.5).deliver("a")
+    FakeProvider(seconds=0.5).deliver("a")
 
     assert slept == [0.5]
 
 
 def test_request_in_transit_is_invisible_until_the_next_request(monkeypatch: pytest.MonkeyPatch) -> None:
-    recipient = FakeRecipient(seconds=1)
+    provider = FakeProvider(seconds=1)
     results: list[object] = []
 
     def look_up(_seconds: float) -> None:
-        results.extend([recipient.find("a"), recipient.deliveries(), recipient.requests(), recipient.history()])
-        monkeypatch.setattr(time, "sleep", lambda _: results.append(recipient.find("a")))
-        results.append(recipient.deliver("a"))
+        results.extend([provider.find("a"), provider.deliveries(), provider.requests(), provider.history()])
+        monkeypatch.setattr(time, "sleep", lambda _: results.append(provider.find("a")))
+        results.append(provider.deliver("a"))
 
     monkeypatch.setattr(time, "sleep", look_up)
-    first = recipient.deliver("a")
+    first = provider.deliver("a")
 
     assert results == [None, {}, {}, [("a", False)], first, '"a" #2']
-    assert recipient.deliveries() == {"a": 2}
+    assert provider.deliveries() == {"a": 2}
 
 
 def test_clear_discards_requests_in_transit(monkeypatch: pytest.MonkeyPatch) -> None:
-    recipient = FakeRecipient(seconds=1)
-    monkeypatch.setattr(time, "sleep", lambda _: recipient.clear())
-    recipient.deliver("a")
+    provider = FakeProvider(seconds=1)
+    monkeypatch.setattr(time, "sleep", lambda _: provider.clear())
+    provider.deliver("a")
 
-    assert recipient.deliveries() == {}
+    assert provider.deliveries() == {}
 
 
 def test_proof_of_absence_rejects_requests_in_transit(monkeypatch: pytest.MonkeyPatch) -> None:
-    recipient = FakeRecipient(proves_absence=True)
+    provider = FakeProvider(proves_absence=True)
 
     def look_up(_seconds: float) -> None:
         with pytest.raises(NotPerformed, match="has no delivery"):
-            recipient.find("a")
+            provider.find("a")
 
     monkeypatch.setattr(time, "sleep", look_up)
     with pytest.raises(NotPerformed, match="was rejected"):
-        recipient.deliver("a")
+        provider.deliver("a")
 
-    assert (recipient.deliveries(), recipient.requests()) == ({}, {"a": 1})
+    assert (provider.deliveries(), provider.requests()) == ({}, {"a": 1})
 
 
 def test_clock_rejects_a_float_start_time() -> None:
@@ -181,12 +181,12 @@ def test_records_use_the_manual_clock() -> None:
     assert second.at - first.at == 1_500_000_000
 
 
-def test_fixtures_support_reconciling_an_effect(memory_journal: journal.Journal, fake_recipient: FakeRecipient) -> None:
-    fake_recipient.fail_next()
+def test_fixtures_support_reconciling_an_effect(memory_journal: journal.Journal, fake_provider: FakeProvider) -> None:
+    fake_provider.fail_next()
 
     with pytest.raises(EffectUnresolvedError):
-        memory_journal.effect("k", run=lambda: fake_recipient.deliver("k"), reconcile=lambda _: None)
-    outcome = memory_journal.effect("k", run=unreachable, reconcile=lambda _: fake_recipient.find("k"))
+        memory_journal.effect("k", run=lambda: fake_provider.deliver("k"), reconcile=lambda _: None)
+    outcome = memory_journal.effect("k", run=unreachable, reconcile=lambda _: fake_provider.find("k"))
 
     assert isinstance(outcome, journal.Accepted)
     assert outcome.via == "reconcile"

@@ -6,10 +6,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from journal import App, NotPerformed, current_attempt
-from journal.testing import FakeRecipient, ManualClock, crash_points, fast_forward
+from journal.testing import FakeProvider, ManualClock, crash_points, fast_forward
 
 app = App("/nonexistent/production.journal")
-bank = FakeRecipient(proves_absence=True)
+bank = FakeProvider(proves_absence=True)
 provider = app.limit("provider", rate=(1, 60), concurrency=1)
 
 
@@ -76,7 +76,7 @@ def test_duplicate_in_a_child_is_reported(only_crash: Callable[[int], None], mon
     def find_nothing(_: object) -> None:
         raise NotPerformed
 
-    monkeypatch.setattr(FakeRecipient, "find", staticmethod(find_nothing))
+    monkeypatch.setattr(FakeProvider, "find", staticmethod(find_nothing))
     only_crash(6)
 
     (violation,) = crash_points(scenario, bank).duplicated

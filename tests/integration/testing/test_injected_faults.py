@@ -12,15 +12,15 @@ import pytest
 
 import journal
 from journal import NotPerformed
-from journal.testing import FakeRecipient, crash_points
+from journal.testing import FakeProvider, crash_points
 
-RECIPIENTS: Final[dict[str, Callable[[], FakeRecipient]]] = {
-    "plain": FakeRecipient,
-    "searchable": FakeRecipient,
-    "proving": partial(FakeRecipient, proves_absence=True),
-    "deduplicating": partial(FakeRecipient, deduplicates=True),
+PROVIDERS: Final[dict[str, Callable[[], FakeProvider]]] = {
+    "plain": FakeProvider,
+    "searchable": FakeProvider,
+    "proving": partial(FakeProvider, proves_absence=True),
+    "deduplicating": partial(FakeProvider, deduplicates=True),
 }
-Action = Callable[[FakeRecipient, str], Any]
+Action = Callable[[FakeProvider, str], Any]
 
 
 @pytest.fixture(autouse=True)
@@ -28,72 +28,72 @@ def one_crash(only_crash: Callable[[int], None]) -> None:
     only_crash(2)
 
 
-def send(recipient: FakeRecipient, key: str) -> str:
-    return recipient.deliver(key)
+def send(provider: FakeProvider, key: str) -> str:
+    return provider.deliver(key)
 
 
-def send_missing(recipient: FakeRecipient, key: str) -> str:
+def send_missing(provider: FakeProvider, key: str) -> str:
     try:
-        return recipient.find(key) or recipient.deliver(key)
+        return provider.find(key) or provider.deliver(key)
     except NotPerformed:
-        return recipient.deliver(key)
+        return provider.deliver(key)
 
 
-def send_two(recipient: FakeRecipient, key: str) -> list[str]:
-    return [send_missing(recipient, key), send_missing(recipient, f"{key}/copy")]
+def send_two(provider: FakeProvider, key: str) -> list[str]:
+    return [send_missing(provider, key), send_missing(provider, f"{key}/copy")]
 
 
-def send_with_random_key(recipient: FakeRecipient, key: str) -> str:
-    return recipient.deliver(f"{key}/{uuid.uuid4()}")
+def send_with_random_key(provider: FakeProvider, key: str) -> str:
+    return provider.deliver(f"{key}/{uuid.uuid4()}")
 
 
-def swallow(recipient: FakeRecipient, key: str) -> str:
+def swallow(provider: FakeProvider, key: str) -> str:
     with contextlib.suppress(TimeoutError):
-        return send_missing(recipient, key)
+        return send_missing(provider, key)
     return "sent"
 
 
-def swallow_one_of_two(recipient: FakeRecipient, key: str) -> list[str]:
-    return [swallow(recipient, f"{key}/copy"), send_missing(recipient, key)]
+def swallow_one_of_two(provider: FakeProvider, key: str) -> list[str]:
+    return [swallow(provider, f"{key}/copy"), send_missing(provider, key)]
 
 
-def swallow_all(recipient: FakeRecipient, key: str) -> str:
+def swallow_all(provider: FakeProvider, key: str) -> str:
     with contextlib.suppress(TimeoutError):
-        recipient.deliver(key)
-        recipient.deliver(f"{key}/copy")
+        provider.deliver(key)
+        provider.deliver(f"{key}/copy")
     return "sent"
 
 
-def resend(recipient: FakeRecipient, key: str, suffix: str) -> str:
+def resend(provider: FakeProvider, key: str, suffix: str) -> str:
     try:
-        return recipient.deliver(key)
+        return provider.deliver(key)
     except TimeoutError:
-        return recipient.deliver(key + suffix)
+        return provider.deliver(key + suffix)
 
 
-def find(recipient: FakeRecipient, key: str) -> str | None:
-    return recipient.find(key)
+def find(provider: FakeProvider, key: str) -> str | None:
+    return provider.find(key)
 
 
-def find_two(recipient: FakeRecipient, key: str) -> str | None:
-    return recipient.find(f"{key}/copy") and recipient.find(key)
+def find_two(provider: FakeProvider, key: str) -> str | None:
+    return provider.find(f"{key}/copy") and provider.find(key)
 
 
-def find_any(recipient: FakeRecipient, key: str) -> str | None:
-    return next((str(name) for name in recipient.deliveries() if str(name).startswith(f"{key}/")), None)
+def find_any(provider: FakeProvider, key: str) -> str | None:
+    return next((str(name) for name in provider.deliveries() if str(name).startswith(f"{key}/")), None)
 
 
-def find_wrong(recipient: FakeRecipient, key: str) -> str | None:
-    return recipient.find(f"order {key}")
+def find_wrong(provider: FakeProvider, key: str) -> str | None:
+    return provider.find(f"order {key}")
 
 
 def reject() -> None:
     raise NotPerformed("no such address")
 
 
-def serve(path: str, recipient: FakeRecipient, run: Action, reconcile: Action | None, *, is_done: bool) -> None:
+def serve(path: str, provider: FakeProvider, run: Action, reconcile: Action | None, *, is_done: bool) -> None:
     """Run one permanently failing effect, then try two others twice each. The first request times out."""
-    recipient.fail_next(TimeoutError, is_done=is_done)
+    provider.fail_next(TimeoutError, is_done=is_done)
     with journal.open(path) as j:
         if j.record("closed") is None:
             with contextlib.suppress(journal.EffectFailedError):
@@ -102,17 +102,17 @@ def serve(path: str, recipient: FakeRecipient, run: Action, reconcile: Action | 
             with contextlib.suppress(journal.EffectUnresolvedError, TimeoutError):
                 if reconcile:
                     j.effect(
-                        key, run=partial(run, recipient, key), reconcile=partial(call_reconcile, recipient, reconcile)
+                        key, run=partial(run, provider, key), reconcile=partial(call_reconcile, provider, reconcile)
                     )
                 else:
-                    j.run_effect(key, partial(run, recipient, key))
+                    j.run_effect(key, partial(run, provider, key))
 
 
-def call_reconcile(recipient: FakeRecipient, reconcile: Action, signal: journal.Signal) -> Any:
-    return reconcile(recipient, str(signal.key))
+def call_reconcile(provider: FakeProvider, reconcile: Action, signal: journal.Signal) -> Any:
+    return reconcile(provider, str(signal.key))
 
 
-def no_lookup(_recipient: FakeRecipient, _key: str) -> None:
+def no_lookup(_provider: FakeProvider, _key: str) -> None:
     pass
 
 
@@ -124,12 +124,12 @@ class Service(NamedTuple):
 
 def failed_categories(service: Service, kind: str, *, is_done: bool) -> set[str]:
     """Return the categories for which `check` fails."""
-    recipient = RECIPIENTS[kind]()
+    provider = PROVIDERS[kind]()
     reconcile = {"plain": no_lookup, "deduplicating": None}.get(kind, service.reconcile)
-    scenario = partial(serve, recipient=recipient, run=service.run, reconcile=reconcile, is_done=is_done)
+    scenario = partial(serve, provider=provider, run=service.run, reconcile=reconcile, is_done=is_done)
     try:
         crash_points(
-            scenario, recipient, key_of=(lambda name: name.split("/")[0]) if service.maps_keys else None
+            scenario, provider, key_of=(lambda name: name.split("/")[0]) if service.maps_keys else None
         ).check()
     except RuntimeError as error:
         return {"duplicated" if "is duplicated even without a crash" in str(error) else str(error)}
@@ -142,7 +142,7 @@ def failed_categories(service: Service, kind: str, *, is_done: bool) -> set[str]
 @pytest.mark.parametrize(
     "service, kind",
     [
-        *[(Service(send), kind) for kind in RECIPIENTS],
+        *[(Service(send), kind) for kind in PROVIDERS],
         *[(Service(send_two, find_two, maps_keys=kind == "proving"), kind) for kind in ("searchable", "proving")],
         (Service(send_with_random_key, find_any, maps_keys=True), "searchable"),
     ],
@@ -175,12 +175,12 @@ def test_incorrect_service_is_reported_in_one_category(
     assert failed_categories(service, kind, is_done=is_done) == {category}
 
 
-def forget_receipt(path: str, bank: FakeRecipient, mailer: FakeRecipient) -> None:
+def forget_receipt(path: str, bank: FakeProvider, mailer: FakeProvider) -> None:
     """Charge and send a receipt, but wrongly skip the receipt if the charge needs reconciling."""
     bank.fail_next(TimeoutError)
 
-    def settle(recipient: FakeRecipient, key: str) -> None:
-        j.effect(key, run=partial(send, recipient, key), reconcile=partial(call_reconcile, recipient, find))
+    def settle(provider: FakeProvider, key: str) -> None:
+        j.effect(key, run=partial(send, provider, key), reconcile=partial(call_reconcile, provider, find))
 
     with journal.open(path) as j:
         if "closed" in j.streams():
@@ -195,7 +195,7 @@ def forget_receipt(path: str, bank: FakeRecipient, mailer: FakeRecipient) -> Non
 
 
 def test_effect_skipped_after_a_fault_is_lost() -> None:
-    bank, mailer = FakeRecipient(), FakeRecipient()
+    bank, mailer = FakeProvider(), FakeProvider()
 
     report = crash_points(partial(forget_receipt, bank=bank, mailer=mailer), bank, mailer)
 

@@ -10,7 +10,8 @@ from typing import Any, assert_never, assert_type
 import msgspec
 
 import journal
-from journal import Accepted, App, AsyncJournal, AsyncSignal, EffectRecord, Job, Journal, Signal, Uncertain
+from journal import Accepted, App, AsyncJournal, AsyncSignal, Job, Journal, Signal, Uncertain
+from journal.values import EffectRecord
 
 
 class Receipt(msgspec.Struct, frozen=True):

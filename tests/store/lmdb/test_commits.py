@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal import CommitFailedError, JournalClosedError, JournalFullError
 from journal._storage.lmdb import environment, locking, pages, paths, reader, reserve, store as store_module, writer
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
@@ -26,6 +25,7 @@ from journal._store import (
     Write,
 )
 from journal._support import files, locks
+from journal.errors import CommitFailedError, JournalClosedError, JournalFullError
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, read_rows, step

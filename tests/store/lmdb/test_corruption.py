@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal import CorruptRecordError
 from journal._storage.lmdb import (
     environment,
     pages,
@@ -32,6 +31,7 @@ from journal._store import (
     scan_valid_back,
 )
 from journal._support import files
+from journal.errors import CorruptRecordError
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, flip, read_rows, step, write_rows
 from tests.support.stubs import Boom, Stub, raising, unused

@@ -11,13 +11,6 @@ from types import ModuleType
 import pytest
 
 import journal
-from journal import (
-    JournalBusyError,
-    JournalClosedError,
-    JournalFullError,
-    UnsupportedFilesystemError,
-    UnsupportedFormatError,
-)
 from journal._storage.lmdb import backup, environment, paths, store as store_module, vacuum
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.store import LmdbStore
@@ -27,6 +20,13 @@ from journal._store import (
     Write,
 )
 from journal._support import files, locks, system
+from journal.errors import (
+    JournalBusyError,
+    JournalClosedError,
+    JournalFullError,
+    JournalUsageError,
+    UnsupportedFormatError,
+)
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.lmdb_files import OpenStore, commit, step
 from tests.support.platforms import needs_modes, needs_proc, needs_symlinks
@@ -71,9 +71,9 @@ def test_network_file_system_is_rejected(
     remote = golden.parent / "a b"
     mounts = f"2 1 0:9 / {golden.parent}/a\\040b rw - {kind} host rw\n1 0 8:1 / / rw - ext4 disk rw\n"
     monkeypatch.setattr(system, "read_proc", lambda name: mounts if name == "self/mountinfo" else "")
-    with pytest.raises(UnsupportedFilesystemError):
+    with pytest.raises(JournalUsageError):
         open_store(remote)
-    with pytest.raises(UnsupportedFilesystemError):
+    with pytest.raises(JournalUsageError):
         journal.restore(golden, remote)
     assert open_store(golden.parent / "a bc").head() == 0
 

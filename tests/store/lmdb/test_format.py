@@ -8,9 +8,6 @@ from typing import get_args
 import pytest
 
 import journal
-from journal import (
-    UnsupportedFormatError,
-)
 from journal._format.chain import chain
 from journal._format.records import CONTENT_FIELDS, LabelRecord, LogRecord, OperationRecord, PrunedRecord, is_erased
 from journal._storage.lmdb.format import HEADER_KEY, LINK, decode_records, log_key, with_checksum
@@ -18,6 +15,7 @@ from journal._store import (
     digest,
     encode,
 )
+from journal.errors import UnsupportedFormatError
 from tests.support.golden import (
     DATA,
     GOLDEN,
@@ -55,7 +53,7 @@ def test_golden_journal_is_readable(golden: Path) -> None:
         assert j.step("step", unused()) == ["step", 1.5]
         assert j.append("compacted", {"b": 2, "a": 1}, op_id="1").repeated
         assert [(each.epoch, each.operation) for each in j.read("reset-é")] == [(2, "new")]
-        with pytest.raises(journal.EffectPrunedError):
+        with pytest.raises(journal.errors.EffectPrunedError):
             j.record("pruned")
 
 

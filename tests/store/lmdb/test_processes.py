@@ -14,7 +14,6 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import JournalBusyError, JournalFullError
 from journal._storage.lmdb import environment, locking, owners, paths, vacuum
 from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.store import LmdbStore
@@ -22,6 +21,7 @@ from journal._store import (
     Receipt,
 )
 from journal._support import files, locks, system
+from journal.errors import JournalBusyError, JournalFullError
 from tests.support.lmdb_files import OpenStore, commit, in_child, step
 from tests.support.platforms import needs_fork, needs_proc
 from tests.support.stubs import raising, unused

@@ -4,7 +4,8 @@ import contextlib
 
 import pytest
 
-from journal import App, CorruptRecordError
+from journal import App
+from journal.errors import CorruptRecordError
 from tests.support.postgres import sql
 
 LARGE = "x" * 100_000

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from journal import App, JournalClosedError, JournalUnavailableError
+from journal import App
 from journal._codec.keys import encode_key
 from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.model.states import appended, combine
@@ -14,6 +14,7 @@ from journal._core.requests import Suspended
 from journal._format.job_index import LIMITS, count_key
 from journal._format.records import AT_MOST_ONCE, INTENT, EffectEntry
 from journal._store import STEPS, Conflict, Decision, Reader, Receipt, SpaceClass, Write
+from journal.errors import JournalClosedError, JournalUnavailableError
 from tests.store.postgres.test_protocol import Network, commit, network, step
 from tests.support.postgres import sql
 

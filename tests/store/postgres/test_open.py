@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
+from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from tests.support.journals import accept
 from tests.support.postgres import Cluster, connect, free_port, sql
 

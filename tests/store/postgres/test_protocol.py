@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalUnavailableError, NotPerformed
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
 from journal._codec.keys import encode_key
 from journal._core.effects.late import commit_decision
 from journal._format.chain import chain, first_link
@@ -33,6 +33,7 @@ from journal._store import (
 )
 from journal._support import processes
 from journal.admin import Admin
+from journal.errors import JournalUnavailableError
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.mailer import Mailer
 from tests.support.postgres import sql
@@ -173,7 +174,7 @@ def test_unconfirmed_read_detects_lost_commits(open_journal: Open, postgres_url:
 
     assert j._store.unconfirmed(set()).head() == 0
     assert j._store.is_restored
-    with pytest.raises(journal.JournalClosedError, match="lost commits"):
+    with pytest.raises(journal.errors.JournalClosedError, match="lost commits"):
         reader._store.unconfirmed(set()).head()
 
 
@@ -265,7 +266,7 @@ def test_decision_that_lost_twice_reserves_only_its_range(open_journal: Open, po
         other.append("unrelated", 1, op_id=str(seen))
         sql(postgres_url, "UPDATE reservations SET expires_at = expires_at + 3600e9")
         other.append("unrelated", 1, op_id=f"{seen} while reserved")
-        with contextlib.suppress(journal.JournalBusyError):
+        with contextlib.suppress(journal.errors.JournalBusyError):
             leave_open(other, str(seen))
         return Write()
 
@@ -356,7 +357,9 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
         return other.effect("k", run=lambda: "second", reconcile=Stub(NotPerformed()))
 
     def run() -> str:
-        with pytest.raises(journal.EffectInFlightError, match=f"process {os.getpid()} on {socket.gethostname()}"):
+        with pytest.raises(
+            journal.errors.EffectInFlightError, match=f"process {os.getpid()} on {socket.gethostname()}"
+        ):
             take_over()
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
         with pytest.raises(EffectUnresolvedError, match="process that is not responding"):
@@ -370,7 +373,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
     assert (late.phase, late.reason, late.proof, late.attempt) == ("late", "accepted", "first", 1)
     assert (j.record("k").proof, list(j.verify())) == ("second", [])
     assert [owner.status for owner in other._store.list_owners()] == ["ended", "silent"]
-    with pytest.raises(journal.JournalClosedError, match="retired"):
+    with pytest.raises(journal.errors.JournalClosedError, match="retired"):
         j.effect("new", run=unused())
 
     assert Admin(other).acknowledge("k", actor="ann", reason="refunded")
@@ -431,7 +434,7 @@ def test_lost_commits_are_detected_after_others_have_written(open_journal: Open,
 
     assert_held_until_confirmed(j)
     assert j.load("s").state.n == 40
-    with pytest.raises(journal.JournalClosedError, match="lost commits"):
+    with pytest.raises(journal.errors.JournalClosedError, match="lost commits"):
         reader.head()
 
 

@@ -16,16 +16,16 @@ from journal._store import Reader, Row, Write
 from journal._support.sizes import KEY_BYTES_MAX, OP_ID_BYTES_MAX, VALUE_BYTES_MAX
 
 
-def new_event(ctx: Context, name: Any, value: Any, event_id: Any, **fields: Any) -> MessageRecord:
+def new_event(ctx: Context, name: Any, value: Any, message_id: Any, **fields: Any) -> MessageRecord:
     """Check the arguments of `Job.deliver`, and return their record. It has no job yet."""
     name = check_name(name, "name", KEY_BYTES_MAX)
-    if event_id is not None:
-        event_id = check_name(event_id, "op_id", OP_ID_BYTES_MAX)
+    if message_id is not None:
+        message_id = check_name(message_id, "id", OP_ID_BYTES_MAX)
     try:
         data, _ = ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
     except ValueRejectedError as error:
-        raise TypeError(f"the value of event {name!r} must be plain JSON or a model: {error}") from error
-    return MessageRecord(job=b"", name=name, at=ctx.now(), value=data, id=event_id, **fields)
+        raise TypeError(f"the value of message {name!r} must be plain JSON or a model: {error}") from error
+    return MessageRecord(job=b"", name=name, at=ctx.now(), value=data, id=message_id, **fields)
 
 
 def is_accepted(ctx: Context, write: Write, event: MessageRecord) -> bool:
@@ -86,7 +86,7 @@ def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord, at: int)
 
 def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:
     """Return whether a job waits for other values or jobs. Only a replay shows if a deployment has changed that."""
-    if job.status != "waiting" or job.reason not in ("event", "job") or job.place == "ready":
+    if job.status != "waiting" or job.reason not in ("message", "job") or job.place == "ready":
         return False
     return not job.gather or event_topic(name) not in read_sources(reader, job)
 

@@ -44,12 +44,12 @@ class RecordedAction:
         self._event = event
         self._value_type = value_type
         path = [target.handler, target.op_id]
-        event_id, value_hash = "", b""
+        message_id, value_hash = "", b""
         if event is not None:
             path.append(event.name)
-            event_id, value_hash = event.id or "", digest(event.value or b"")
-        number = execution.count_use((kind, *path, event_id))
-        key = encode_key((*path, event_id, number))
+            message_id, value_hash = event.id or "", digest(event.value or b"")
+        number = execution.count_use((kind, *path, message_id))
+        key = encode_key((*path, message_id, number))
         self._call = execution.new_call(open_call, kind, key, "/".join(path), value_hash=value_hash)
 
     def run(self, act: Steps[bool]) -> Steps[bool]:

@@ -175,7 +175,7 @@ def wait_for(
         return codec.load(event.record.value or b"")
     except TypeMismatchError as error:
         problem = TypeError(
-            f"the recorded value of event {call.name!r} cannot be read as {returns!r}: {error}; "
+            f"the recorded value of message {call.name!r} cannot be read as {returns!r}: {error}; "
             "set returns= to a union of the old and the new type"
         )
         raise execution.park("code-changed", problem) from None
@@ -196,7 +196,7 @@ def _take_value(
                 yield from execution.recorder.record(call, answer=(event.position,))
                 return (event.position,)
         elif deadline.passed_at is None:
-            yield from _block(execution, open_call, call, "event", topics=(topics.event_topic(call.name),))
+            yield from _block(execution, open_call, call, "message", topics=(topics.event_topic(call.name),))
         elif deadline.is_postponed():
             yield from _block_until_confirmed(execution, open_call, call)
         elif (yield from _expire(execution, open_call, call, deadline)):
@@ -208,7 +208,7 @@ def _fits(execution: Execution, call: CallRecord, event: Row[MessageRecord], cod
     try:
         codec.load(event.record.value or b"")
     except TypeMismatchError as error:
-        problem = TypeError(f"the value of event {call.name!r} cannot be read as {codec.type!r}: {error}")
+        problem = TypeError(f"the value of message {call.name!r} cannot be read as {codec.type!r}: {error}")
     else:
         return True
     rejection = supersede(event, execution.ctx.now(), error=error_text(problem, execution.ctx.redact))
@@ -361,7 +361,7 @@ def _gather(
         missing = [topic for topic in dict.fromkeys(wanted) if topic not in ready]
         if not missing or (ready and not needs_all):
             break
-        reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "event"
+        reason: WaitReason = "job" if any(topic.startswith(keys.Topic.JOB) for topic in missing) else "message"
         if deadline.is_postponed():
             yield from _block_until_confirmed(execution, open_call, call)
         elif deadline.passed_at is not None:

@@ -1,1 +1,1 @@
-"""Helpers for the crash tests: child processes, a durable fake recipient, a sample service and invariant checks."""
+"""Helpers for the crash tests: child processes, a durable fake provider, a sample service and invariant checks."""

@@ -12,18 +12,18 @@ import journal
 from journal import Accepted, Committed, Intent, NotPerformed
 from tests.faults.crash.support.lines import append_line, read_lines
 from tests.faults.crash.support.processes import Child
-from tests.faults.crash.support.recipient import KINDS, Kind, Recipient
+from tests.faults.crash.support.provider import KINDS, Kind, Provider
 
 STREAM = "deliveries"
 Key = str | tuple[str | int, ...]
-RecipientFailure = Literal["rejects", "disconnects"]
-"""An injected failure: the recipient rejects the request, or delivers it and then drops the connection."""
+ProviderFailure = Literal["rejects", "disconnects"]
+"""An injected failure: the provider rejects the request, or delivers it and then drops the connection."""
 
 
 class Delivery(msgspec.Struct, frozen=True):
     """An operation that requests one delivery."""
 
-    recipient: Kind
+    provider: Kind
     content: str = ""
 
 
@@ -36,7 +36,7 @@ class Acknowledgement(msgspec.Struct, frozen=True):
 
 
 class Observation(msgspec.Struct, frozen=True):
-    """The state of an effect as read by a second process just before `run` called the recipient."""
+    """The state of an effect as read by a second process just before `run` called the provider."""
 
     key: str
     phase: str | None
@@ -53,7 +53,7 @@ def key_of(committed: Committed) -> Key:
 
 
 class Workspace(msgspec.Struct, frozen=True):
-    """A directory that holds a journal, the recipients' files and the acknowledgements across crashes."""
+    """A directory that holds a journal, the providers' files and the acknowledgements across crashes."""
 
     directory: str
 
@@ -61,11 +61,11 @@ class Workspace(msgspec.Struct, frozen=True):
     def path(self) -> pathlib.Path:
         return pathlib.Path(self.directory) / "journal"
 
-    def recipient(self, kind: Kind) -> Recipient:
-        return Recipient(pathlib.Path(self.directory), kind)
+    def provider(self, kind: Kind) -> Provider:
+        return Provider(pathlib.Path(self.directory), kind)
 
-    def recipients(self) -> list[Recipient]:
-        return [self.recipient(kind) for kind in KINDS]
+    def providers(self) -> list[Provider]:
+        return [self.provider(kind) for kind in KINDS]
 
     def open(self, **options: Any) -> journal.Journal:
         return journal.open(self.path, operation=Delivery, **options)
@@ -129,7 +129,7 @@ class Service:
         workspace: Workspace,
         *,
         reach: Callable[[str], None] = lambda point: None,
-        failure: RecipientFailure | None = None,
+        failure: ProviderFailure | None = None,
         check_intent: bool = True,
     ) -> None:
         self.workspace = workspace
@@ -138,14 +138,12 @@ class Service:
         self.check_intent = check_intent
 
     def intent(self, committed: Committed) -> Intent:
-        """Return the operation's effect. It has no `reconcile` if the recipient deduplicates."""
+        """Return the operation's effect. It has no `reconcile` if the provider deduplicates."""
         key = key_of(committed)
-        recipient = self.workspace.recipient(committed.operation.recipient)
-        if recipient.kind == "deduplicating":
-            return Intent(key, run=lambda: self.deliver(recipient, key))
-        return Intent(
-            key, run=lambda: self.deliver(recipient, key), reconcile=lambda signal: self.lookup(recipient, key)
-        )
+        provider = self.workspace.provider(committed.operation.provider)
+        if provider.kind == "deduplicating":
+            return Intent(key, run=lambda: self.deliver(provider, key))
+        return Intent(key, run=lambda: self.deliver(provider, key), reconcile=lambda signal: self.lookup(provider, key))
 
     def intents(self, committed: Committed) -> list[Intent]:
         return [self.intent(committed)]
@@ -168,21 +166,21 @@ class Service:
         self.workspace.acknowledge("settle", key_text(key_of(committed)), message)
         return message
 
-    def deliver(self, recipient: Recipient, key: Key) -> str:
+    def deliver(self, provider: Provider, key: Key) -> str:
         if self.check_intent:
             Child.processes.run(observe, self.workspace, key)
         self.reach("before delivery")
         if self.failure == "rejects":
-            raise NotPerformed("the recipient refused")
-        message = recipient.deliver(key_text(key))
+            raise NotPerformed("the provider refused")
+        message = provider.deliver(key_text(key))
         self.reach("after delivery")
         if self.failure == "disconnects":
             raise ConnectionError("connection lost before the response")
         return message
 
-    def lookup(self, recipient: Recipient, key: Key) -> str | None:
-        message = recipient.find(key_text(key))
+    def lookup(self, provider: Provider, key: Key) -> str | None:
+        message = provider.find(key_text(key))
         self.reach("after lookup")
-        if message is None and recipient.kind == "authoritative":
-            raise NotPerformed(f"{recipient.kind} recipient has no record of {key}")
+        if message is None and provider.kind == "authoritative":
+            raise NotPerformed(f"{provider.kind} provider has no record of {key}")
         return message

@@ -1,4 +1,4 @@
-"""A sample `App` whose jobs wait for an approval and then call each kind of recipient."""
+"""A sample `App` whose jobs wait for an approval and then call each kind of provider."""
 
 import asyncio
 import contextlib
@@ -6,8 +6,9 @@ import uuid
 from collections.abc import Callable
 from typing import Any, Final, Literal
 
-from journal import App, JobInfo, NotPerformed
-from tests.faults.crash.support.recipient import KINDS, Kind
+from journal import App, NotPerformed
+from journal.values import JobInfo
+from tests.faults.crash.support.provider import KINDS, Kind
 from tests.faults.crash.support.service import Workspace
 
 DAY_SECONDS: Final = 86_400
@@ -55,10 +56,10 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
         self.app.close()
 
     def _declare(self, kind: Kind) -> Callable[[str], Any]:
-        recipient = self.workspace.recipient(kind)
+        provider = self.workspace.provider(kind)
 
         def send(invoice: str) -> str:
-            return recipient.deliver(invoice)
+            return provider.deliver(invoice)
 
         async def send_async(invoice: str) -> str:
             return send(invoice)
@@ -69,7 +70,7 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
 
         @effect.reconcile
         def find(invoice: str) -> str | None:
-            if (message := recipient.find(invoice)) is None and kind == "authoritative":
+            if (message := provider.find(invoice)) is None and kind == "authoritative":
                 raise NotPerformed("not found")
             return message
 
@@ -77,17 +78,17 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
 
 
 def deliveries(workspace: Workspace, order: str) -> list[list[str]]:
-    """Return, for each recipient, the invoice of every delivery for an order."""
+    """Return, for each provider, the invoice of every delivery for an order."""
     return [
         [key for key in one.known_keys() if key.startswith(f"{order}/") for _ in one.messages(key)]
-        for one in workspace.recipients()
+        for one in workspace.providers()
     ]
 
 
 def finish(workspace: Workspace, *versions: Version) -> list[JobInfo]:
     """Run each version for a few days, check the journal, and return the jobs.
 
-    A crash between an intent and a queryable recipient parks the job. This function resolves it as an operator would.
+    A crash between an intent and a queryable provider parks the job. This function resolves it as an operator would.
     """
     jobs, unfinished = [], []
     for index, version in enumerate(versions, 1):

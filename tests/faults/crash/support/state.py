@@ -14,7 +14,7 @@ GROUP_SIZE = 3
 
 
 class Sent(msgspec.Struct, frozen=True):
-    """A recipient's counts for one key."""
+    """A provider's counts for one key."""
 
     requests: int
     deliveries: int
@@ -34,12 +34,12 @@ class RecoveryResult(msgspec.Struct, frozen=True):
 
 
 class State(msgspec.Struct, frozen=True):
-    """Everything that the public API and the recipients report. Keys are JSON strings."""
+    """Everything that the public API and the providers report. Keys are JSON strings."""
 
     head: int
     operations: list[Committed]
-    records: dict[str, journal.EffectRecord]
-    histories: dict[str, list[journal.EffectEvent]]
+    records: dict[str, journal.values.EffectRecord]
+    histories: dict[str, list[journal.values.EffectEvent]]
     unfinished: list[str]
     steps: int
     cursor: int
@@ -74,19 +74,19 @@ def read_state(j: journal.Journal, workspace: Workspace) -> State:
     operations = list(j.read())
     records = {record.key: record for record in j.effects()}
     known = {*records, *(key_of(committed) for committed in operations)}
-    histories: dict[str, list[journal.EffectEvent]] = {}
+    histories: dict[str, list[journal.values.EffectEvent]] = {}
     pruned: list[str] = []
     for key in sorted(known, key=key_text):
         try:
             events = j.history(key)
-        except journal.EffectPrunedError:
+        except journal.errors.EffectPrunedError:
             pruned.append(key_text(key))
         else:
             histories |= {key_text(key): events} if events else {}
     sent = {
-        key: Sent(recipient.requests(key), recipient.deliveries(key), recipient.find(key))
-        for recipient in workspace.recipients()
-        for key in recipient.known_keys()
+        key: Sent(provider.requests(key), provider.deliveries(key), provider.find(key))
+        for provider in workspace.providers()
+        for key in provider.known_keys()
     }
     return State(
         head=int(j.head()),
@@ -142,13 +142,13 @@ def check_log(state: State) -> None:
     assert set(state.unfinished) == unfinished
 
 
-def since_cleared(events: list[journal.EffectEvent]) -> list[journal.EffectEvent]:
+def since_cleared(events: list[journal.values.EffectEvent]) -> list[journal.values.EffectEvent]:
     cleared = [index for index, event in enumerate(events) if event.phase == "cleared"]
     return events[cleared[-1] + 1 :] if cleared else events
 
 
 def check_effects(workspace: Workspace, state: State) -> None:
-    """Check against the recipients' counts that no effect was duplicated, lost or run without a durable intent.
+    """Check against the providers' counts that no effect was duplicated, lost or run without a durable intent.
 
     An effect may be uncertain only if it was never delivered. Outcomes set by an operator are not checked.
     """

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 import msgspec
 
-from journal import App, EffectFailedError, JobInfo
+from journal import App, EffectFailedError
+from journal.values import JobInfo
 from tests.faults.handlers.comparison.programs import ERRORS, Program, generate
 from tests.faults.handlers.comparison.provider import FUNCTIONS, Declined, Provider
 from tests.faults.handlers.comparison.service import Batch, Life

@@ -13,7 +13,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final
 
-from journal import Job, JobInfo
+from journal import Job
+from journal.values import JobInfo
 from tests.faults.crash.support.processes import KILLED, Process, Processes
 from tests.faults.handlers.sagas.programs import Saga, generate
 from tests.faults.handlers.sagas.provider import Entry

@@ -1,4 +1,4 @@
-"""The recipient of all effects. It keeps its own record, with a file for each job, which survives the workers."""
+"""The provider of all effects. It keeps its own record, with a file for each job, which survives the workers."""
 
 from __future__ import annotations
 

@@ -375,7 +375,7 @@ class Rules:
         job.due_at = record.due_at and record.due_at / SECOND
         job.has_started |= job.status == "running"
         job.is_under_way = job.status == "running" or (job.is_under_way and job.status in ("waiting", "pending"))
-        if job.reason == "event" and job.due_at:
+        if job.reason == "message" and job.due_at:
             job.deadline = job.due_at
         if job.status in ("parked", "failed"):
             is_expected = job.reason == "retries-exhausted" and job.call and job.call.is_fragile
@@ -479,8 +479,8 @@ class Rules:
             return False
         if not job.has_started:
             return self._ready_at(job) <= self.world.time
-        if job.reason in ("sleep", "event"):
-            return (job.due_at or math.inf) <= self.world.wall() or (job.reason == "event" and bool(job.messages))
+        if job.reason in ("sleep", "message"):
+            return (job.due_at or math.inf) <= self.world.wall() or (job.reason == "message" and bool(job.messages))
         if job.reason in ("job", "in-flight") or (self.application.kills and job.reason != "limit"):
             return False
         if job.call is None:
@@ -536,4 +536,4 @@ class Rules:
 
 def _is_stuck(job: Job) -> bool:
     """Return whether a job stays as it is until the operator acts."""
-    return job.status == "parked" or (job.reason == "event" and job.due_at is None and not job.messages)
+    return job.status == "parked" or (job.reason == "message" and job.due_at is None and not job.messages)

@@ -124,14 +124,14 @@ class AppProcess(Process):
 
     def _store(self) -> Any:
         if self.closed_reason is not None:
-            raise journal.JournalClosedError(self.location)
+            raise journal.errors.JournalClosedError(self.location)
         return self.sim.store
 
     def commit(self, writes: Sequence[Pending], since: float = 0) -> None:
         self.sim.before_commit(self)
         for write in writes:
             if write.result is None and self.closed_reason is not None:
-                write.result = journal.JournalClosedError(self.location)
+                write.result = journal.errors.JournalClosedError(self.location)
             elif write.result is None:
                 self.sim.store.commit([write].copy, 0)
                 result: Any = write.result  # The commit has set it.
@@ -270,7 +270,7 @@ class World(JumpingScheduler):
         try:
             handle = self._any_process().names[job.handler.name].job(job.id)
             return bool(handle.deliver("answer", "yes", id=str(number)))
-        except journal.JobNotFoundError:
+        except journal.errors.JobNotFoundError:
             return False
 
     def deliver(self, job_id: str) -> None:
@@ -283,7 +283,7 @@ class World(JumpingScheduler):
         if job := self.rules.jobs.get(job_id):
             handle = self._separate_process().names[job.handler.name].job(job_id)
             self._is_slow = True
-            with contextlib.suppress(journal.JobNotFoundError), self.rules.cancelling(job, children=children):
+            with contextlib.suppress(journal.errors.JobNotFoundError), self.rules.cancelling(job, children=children):
                 handle.cancel(children=children)
             self._is_slow = False
 
@@ -347,7 +347,7 @@ class World(JumpingScheduler):
             self.rules.require(self.time < end, "every job finishes", *jobs)
             self.repair()
             for job in jobs:
-                if job.reason == "event" and job.due_at is None and not job.messages:
+                if job.reason == "message" and job.due_at is None and not job.messages:
                     self.deliver(job.id)
             self._advance(end)
         for job in self.rules.jobs.values():

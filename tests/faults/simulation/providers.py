@@ -1,4 +1,4 @@
-"""Simulated recipients. A request is a thread of its own, so it can arrive after its sender has given up or died."""
+"""Simulated providers. A request is a thread of its own, so it can arrive after its sender has given up or died."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ class Declined(NotPerformed):
     """A rejection that an `App` declares as permanent."""
 
 
-class Recipient:
-    """The recipient of one effect, with its own record of what it did.
+class Provider:
+    """The provider of one effect, with its own record of what it did.
 
     Attributes:
         lookup: If it lacks the effect, a "queryable" one answers `None` and an "authoritative" one `NotPerformed`.
@@ -48,8 +48,8 @@ class Recipient:
         self.requests = 0
         self.cancelled_through = 0
 
-    def copy_for(self, key: Any) -> Recipient:
-        """Return a recipient with the same capabilities for another effect."""
+    def copy_for(self, key: Any) -> Provider:
+        """Return a provider with the same capabilities for another effect."""
         other = copy.copy(self)
         other.key, other.deliveries = key, []
         return other

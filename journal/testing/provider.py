@@ -48,14 +48,14 @@ CREATE TABLE IF NOT EXISTS reconciling (effect TEXT);
 
 
 @runtime_checkable
-class Recipient(Protocol):
+class Provider(Protocol):
     """An interface that you implement to use your own fake provider in the crash test `crash_points`.
 
     Write a class with the methods `deliveries` and `clear`; it need not inherit from this one. It must count how often
     each effect was performed, so that the test can find duplicated and lost effects. Your service runs in child
     processes during the test, so store the counts in a file or a server.
 
-    "Recipient" is the test kit's name for a provider. `FakeRecipient` is a ready-made implementation.
+    "Provider" is the test kit's name for a provider. `FakeProvider` is a ready-made implementation.
     """
 
     def deliveries(self) -> Mapping[Any, int]:
@@ -72,7 +72,7 @@ class Recipient(Protocol):
         """
 
 
-class FakeRecipient:
+class FakeProvider:
     """A fake provider for tests, such as a bank or mail server, which counts how often each effect was performed.
 
     Call `deliver(key)` from your effect and `find(key)` from its `reconcile` lookup, and then check `deliveries()`. The
@@ -109,10 +109,10 @@ class FakeRecipient:
         if path is None:
             directory = memory_directory()
             weakref.finalize(self, _remove_directory, directory, os.getpid())
-            path = directory / "recipient.db"
+            path = directory / "provider.db"
         try:
             # An absolute path survives chdir, and SQLite cannot interpret it as ":memory:".
-            self._state = RecipientState(os.path.abspath(path), deduplicates=deduplicates)
+            self._state = ProviderState(os.path.abspath(path), deduplicates=deduplicates)
         except sqlite3.Error as error:
             raise ValueError(
                 f"cannot open the database {os.fspath(path)!r}: {error}; use a new file in an existing directory"
@@ -175,7 +175,7 @@ class FakeRecipient:
             if not self._proves_absence:
                 return None
             db.execute("UPDATE requests SET receipt = 0 WHERE key = ? AND receipt IS NULL", (encoded,))
-        raise NotPerformed(f"the recipient has no delivery for {key!r}")
+        raise NotPerformed(f"the provider has no delivery for {key!r}")
 
     def fail_next(self, error: type[Exception] = ConnectionError, *, is_done: bool | None = None) -> None:
         """Make the next call to `deliver` raise an error, to test how your effect handles a failing provider.
@@ -194,7 +194,7 @@ class FakeRecipient:
         """
         if error not in _FAULTS.values():
             raise ValueError(f"error must be one of the classes {', '.join(_FAULTS)}; got {error!r}")
-        if not RecipientState.faults_enabled:
+        if not ProviderState.faults_enabled:
             return
         if is_done is None:
             is_done = error is not NotPerformed
@@ -237,14 +237,14 @@ class FakeRecipient:
             return db.execute("SELECT * FROM requests ORDER BY id").fetchall()
 
 
-class RecipientState:
-    """Internal: the SQLite database behind a `FakeRecipient`.
+class ProviderState:
+    """Internal: the SQLite database behind a `FakeProvider`.
 
     `crash_points` reads it directly, so that its reads are not mistaken for the lookups of the service under test.
     """
 
     faults_enabled: ClassVar[bool] = True
-    """Set to false in a scenario's process to disable `fail_next` for all recipients."""
+    """Set to false in a scenario's process to disable `fail_next` for all providers."""
 
     def __init__(self, path: str, *, deduplicates: bool) -> None:
         self._path = path
@@ -299,7 +299,7 @@ class RecipientState:
         self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, processes.current_group(), is_done)
 
     def clear_faults(self) -> None:
-        """Discard the errors that `FakeRecipient.fail_next` has scheduled."""
+        """Discard the errors that `FakeProvider.fail_next` has scheduled."""
         self.execute("DELETE FROM faults")
 
     def faulted_keys(self) -> set[Key]:
@@ -322,7 +322,7 @@ class RecipientState:
     def counts(self, effect_key: Callable[[Key], Key]) -> Iterator[tuple[Key, int, int]]:
         """Yield `(key, deliveries, lookups)` for each key for which the fake provider has performed a request.
 
-        `deliveries` is how often it did so. `lookups` is how often `FakeRecipient.find` was called afterwards, either
+        `deliveries` is how often it did so. `lookups` is how often `FakeProvider.find` was called afterwards, either
         for this key or by the `reconcile` function of this key's effect. Those lookups should have found the effect.
         """
         with self.transaction() as db:

@@ -23,7 +23,7 @@ _SLOW_PROBABILITY = 1 / 30
 
 
 class Kind(enum.StrEnum):
-    """The support that a recipient offers for recovering from a crash."""
+    """The support that a provider offers for recovering from a crash."""
 
     IDEMPOTENT = "idempotent"
     QUERYABLE = "queryable"
@@ -31,7 +31,7 @@ class Kind(enum.StrEnum):
 
     @classmethod
     def for_delivery(cls, delivery_id: str) -> "Kind":
-        """Return the kind of recipient for a delivery ID. Every process gets the same result."""
+        """Return the kind of provider for a delivery ID. Every process gets the same result."""
         return list(cls)[zlib.crc32(delivery_id.encode()) % len(cls)]
 
 
@@ -42,7 +42,7 @@ class Request(msgspec.Struct, frozen=True):
     attempt: int = 1
 
 
-class Recipient:
+class Provider:
     """The server's durable state, in SQLite. Each action returns the effect's receipt, or `None` if there is none."""
 
     def __init__(self, path: Path) -> None:
@@ -55,7 +55,7 @@ class Recipient:
         """)
 
     def perform(self, request: Request) -> str | None:
-        """Perform the effect, unless this attempt was cancelled or an idempotent recipient has seen the key."""
+        """Perform the effect, unless this attempt was cancelled or an idempotent provider has seen the key."""
         row = (request.key, request.attempt)
         if self._db.execute("SELECT 1 FROM cancelled WHERE key = ? AND attempt >= ?", row).fetchone():
             return None
@@ -83,13 +83,13 @@ class Recipient:
 
 
 class Client(msgspec.Struct, frozen=True):
-    """Calls a recipient on a local port."""
+    """Calls a provider on a local port."""
 
     port: int
     seed: int
 
     def call(self, action: str, request: Request) -> str | None:
-        """Call the `Recipient` method named `action` and return its result."""
+        """Call the `Provider` method named `action` and return its result."""
         if action == "perform":
             _delay(self.seed, "connect", request)
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=_TIMEOUT_SECONDS)
@@ -100,9 +100,9 @@ class Client(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def serve(recipient: Recipient, seed: int) -> Iterator[int]:
+def serve(provider: Provider, seed: int) -> Iterator[int]:
     """Serve on a free local port, and yield the port. On exit, wait for requests in progress."""
-    actions = {"/perform": recipient.perform, "/find": recipient.find, "/cancel": recipient.cancel}
+    actions = {"/perform": provider.perform, "/find": provider.find, "/cancel": provider.cancel}
     lock = threading.Lock()
 
     class Handler(http.server.BaseHTTPRequestHandler):

@@ -1,4 +1,4 @@
-"""In-memory recipients whose delivery counts can be rebuilt for any point in a trace."""
+"""In-memory providers whose delivery counts can be rebuilt for any point in a trace."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from journal import Committed, Found, Intent, NotPerformed
 STREAM: Final = "orders"
 
 
-class Recipients:
-    """One recipient of each kind. `on_request` is called with the key of each request."""
+class Providers:
+    """One provider of each kind. `on_request` is called with the key of each request."""
 
     def __init__(
         self, on_request: Callable[[Any], None] = lambda _: None, deliveries: Counter[str] | None = None
@@ -48,7 +48,7 @@ class Recipients:
             if self.deliveries[name]:
                 return Found(f"for {name}")
             if kind == "authoritative":
-                raise NotPerformed("the recipient has no record")
+                raise NotPerformed("the provider has no record")
             return None
 
         return Intent(key, run=run, reconcile=None if kind == "deduplicating" else reconcile)

@@ -1,4 +1,4 @@
-"""The fake recipient of effects."""
+"""The fake provider of effects."""
 
 import json
 import os
@@ -10,8 +10,8 @@ from tests.support.journals import Key
 from tests.support.threads import wait_until
 
 
-class FileRecipient:
-    """A fake recipient shared between processes. It records deliveries and lookups and does not deduplicate."""
+class FileProvider:
+    """A fake provider shared between processes. It records deliveries and lookups and does not deduplicate."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

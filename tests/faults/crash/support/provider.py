@@ -12,7 +12,7 @@ import msgspec
 from tests.faults.crash.support.lines import append_line, read_lines
 
 Kind = Literal["deduplicating", "queryable", "authoritative"]
-"""The capabilities of a recipient.
+"""The capabilities of a provider.
 
 - `deduplicating`: answers a repeated key with the first result and does not deliver again.
 - `queryable`: delivers every request and supports lookup by key. A miss is inconclusive.
@@ -29,8 +29,8 @@ class Request(msgspec.Struct, frozen=True):
     is_done: bool
 
 
-class Recipient:
-    """A recipient with one file per key. Any number of processes can use it concurrently."""
+class Provider:
+    """A provider with one file per key. Any number of processes can use it concurrently."""
 
     def __init__(self, directory: pathlib.Path, kind: Kind) -> None:
         self.kind = kind
