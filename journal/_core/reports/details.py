@@ -178,7 +178,7 @@ def duplicates(store: Store) -> list[Duplicate]:
             effect=effect_detail(store, state),
             attempt=late.record.attempts,
             at=late.record.at,
-            proof=decode_json(late.record.proof or b"null"),
+            result=decode_json(late.record.proof or b"null"),
             position=late.position,
         )
         for late, state in pairs
