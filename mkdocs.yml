@@ -66,17 +66,14 @@ nav:
   - Writing jobs:
       - Tutorial: jobs/index.md
       - jobs/effects.md
-      - jobs/replay.md
-      - jobs/failures.md
-      - jobs/submit.md
       - jobs/waits.md
       - jobs/schedules.md
-      - jobs/ordering.md
-      - jobs/limits.md
-      - jobs/asyncio.md
-      - jobs/types.md
       - jobs/test.md
-      - jobs/recipes.md
+      - Optional topics:
+          - jobs/replay.md
+          - jobs/asyncio.md
+          - jobs/types.md
+          - jobs/recipes.md
   - Integrations:
       - integrations/web.md
       - integrations/django.md
