@@ -1,7 +1,7 @@
 """Draw docs/peers.svg from the saved output of `python -m benchmarks jobs`."""
 
-import itertools
 import pathlib
+import re
 import textwrap
 from collections.abc import Iterator
 from html import escape
@@ -10,18 +10,15 @@ from typing import NamedTuple
 RESULTS = pathlib.Path(__file__).parent.parent / "benchmarks" / "results" / "jobs.md"
 CHART = pathlib.Path(__file__).parent / "peers.svg"
 
-HEADER = "| Peer | Job | Workers | Concurrency | Journal | Peer's rate |"
-JOBS = {"async no-op": "Empty jobs", "steps": "Jobs of three steps", "realistic": "A step, two limited effects, a wait"}
-PEERS = {"absurd-sdk": "Absurd", "dbos": "DBOS", "pgqueuer": "PgQueuer"}
+ROW = re.compile(r"^\| dbos (\S+) \| realistic \| (\d+) \| (\d+) \| (\d+) \| (\d+) \|", re.MULTILINE)
+ROUND_TRIP = re.compile(r"One round trip took ([\d.]+) ms")
 
 WIDTH = 760
 MARGIN = 20
-TITLE_HEIGHT = 48
-PANELS_PER_LINE = 2
-PANEL_WIDTH = 370
-PANEL_HEIGHT = 116
-LABEL_WIDTH = 76
-BAR_WIDTH_MAX = 210
+TITLE_HEIGHT = 50
+PAIR_HEIGHT = 42
+BARS_LEFT = 235
+BAR_WIDTH_MAX = 460
 BAR_HEIGHT = 15
 LINE_HEIGHT = 16
 CAPTION_CHARS_MAX = 108
@@ -30,7 +27,6 @@ CAPTION_CHARS_MAX = 108
 STYLE = """
 text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 .title { font-size: 15px; font-weight: 600 }
-.heading { font-weight: 600 }
 .note { font-size: 12px; fill: #59636e }
 .card { fill: #fff; stroke: #d1d9e0 }
 .own { fill: #0969da }
@@ -46,10 +42,10 @@ text { font: 13px system-ui, sans-serif; fill: #1f2328 }
 
 
 class Result(NamedTuple):
-    """One row of the table. The rates are jobs per second."""
+    """The rates of the realistic job in one setting, in jobs per second."""
 
-    peer: str
-    job: str
+    round_trip_ms: str
+    version: str
     workers: int
     concurrency: int
     own_rate: int
@@ -58,60 +54,52 @@ class Result(NamedTuple):
 
 def render(output: str) -> str:
     """Return the chart for a benchmark's output, whose first line describes the machine."""
-    paragraphs = output.strip().split("\n\n")
-    index = next((index for index, text in enumerate(paragraphs) if text.startswith(HEADER)), None)
-    results = [] if index is None else [parse(line) for line in paragraphs[index].splitlines()[2:]]
-    if index is None or not results:
-        raise ValueError(f"{RESULTS} has no comparison with peers; install the `compare` group and measure again")
+    results = list(parse(output))
+    if not results:
+        raise ValueError(f"{RESULTS} has no comparison with DBOS; install the `compare` group and measure again")
 
-    groups = itertools.groupby(results, key=lambda result: (result.peer, result.job, result.concurrency))
-    elements = list(title())
-    bottom = TITLE_HEIGHT
-    for number, (_, group) in enumerate(groups):
-        line, column = divmod(number, PANELS_PER_LINE)
-        top = TITLE_HEIGHT + line * PANEL_HEIGHT
-        elements += panel(list(group), MARGIN + column * PANEL_WIDTH, top)
-        bottom = top + PANEL_HEIGHT
+    elements = list(title(results[0].version))
+    highest = max(max(result.own_rate, result.peer_rate) for result in results)
+    y = TITLE_HEIGHT
+    for result in results:
+        elements += pair(result, highest, y)
+        y += PAIR_HEIGHT
 
-    machine = paragraphs[0].partition(";")[0]
-    caption = f"Each panel has its own scale. {paragraphs[index - 1]} {machine}."
+    machine = output.partition(";")[0]
+    caption = (
+        "Each job runs a step, two effects under a concurrency limit, and a short sleep. "
+        f"Each worker runs {results[0].concurrency} jobs at once. Single runs, with PostgreSQL on the same machine: {machine}."
+    )
     for words in textwrap.wrap(caption, CAPTION_CHARS_MAX):
-        bottom += LINE_HEIGHT
-        elements.append(text(MARGIN, bottom, words, "note"))
-    return document(elements, bottom + LINE_HEIGHT)
+        y += LINE_HEIGHT
+        elements.append(text(MARGIN, y, words, "note"))
+    return document(elements, y + LINE_HEIGHT)
 
 
-def parse(line: str) -> Result:
-    """Return the result in a row of a Markdown table."""
-    peer, job, *cells = (cell.strip() for cell in line.strip("|").split("|"))
-    numbers = [int(cell.replace(",", "")) for cell in cells[:4]]
-    name, version = peer.split()
-    return Result(f"{PEERS.get(name, name)} {version}", JOBS[job], *numbers)
+def parse(output: str) -> Iterator[Result]:
+    """Yield the results of the realistic job. The paragraph before each table gives the time of a round trip."""
+    for row in ROW.finditer(output):
+        round_trip_ms = ROUND_TRIP.findall(output, 0, row.start())[-1]
+        yield Result(round_trip_ms, row[1], *map(int, row.groups()[1:]))
 
 
-def title() -> Iterator[str]:
+def title(version: str) -> Iterator[str]:
     """Yield the title and the legend."""
     yield text(MARGIN, 30, "Jobs per second (more is better)", "title")
-    for x, label, style in ((505, "effect-journal", "own"), (635, "other library", "peer")):
+    for x, label, style in ((505, "effect-journal", "own"), (635, f"DBOS {version}", "peer")):
         yield bar(x, 18, BAR_HEIGHT, style)
         yield text(x + 21, 30, label)
 
 
-def panel(results: list[Result], left: int, top: int) -> Iterator[str]:
-    """Yield a heading, and a pair of bars for each number of workers."""
-    first = results[0]
-    yield text(left, top + 14, first.peer, "heading")
-    yield text(left, top + 30, f"{first.job}, concurrency {first.concurrency}", "note")
-    highest = max(max(result.own_rate, result.peer_rate) for result in results)
-    y = top + 38
-    for result in results:
-        yield text(left, y + 20, "1 worker" if result.workers == 1 else f"{result.workers} workers")
-        for rate, style in ((result.own_rate, "own"), (result.peer_rate, "peer")):
-            width = round(BAR_WIDTH_MAX * rate / highest)
-            yield bar(left + LABEL_WIDTH, y, width, style)
-            yield text(left + LABEL_WIDTH + width + 6, y + 12, f"{rate:,}")
-            y += BAR_HEIGHT + 1
-        y += 5
+def pair(result: Result, highest: int, y: int) -> Iterator[str]:
+    """Yield the label and the two bars of a result."""
+    workers = "1 worker" if result.workers == 1 else f"{result.workers} workers"
+    yield text(MARGIN, y + 20, f"{workers}, {result.round_trip_ms} ms round trip")
+    for rate, style in ((result.own_rate, "own"), (result.peer_rate, "peer")):
+        width = round(BAR_WIDTH_MAX * rate / highest)
+        yield bar(BARS_LEFT, y, width, style)
+        yield text(BARS_LEFT + width + 6, y + 12, f"{rate:,}")
+        y += BAR_HEIGHT + 1
 
 
 def bar(x: int, y: int, width: int, style: str) -> str:

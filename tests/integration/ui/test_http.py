@@ -47,7 +47,7 @@ def check_pages_and_actions(app: App) -> None:
 
 def test_job_page_lists_unread_messages(app: App) -> None:
     admin = Admin(app.journal)
-    admin.deliver("fulfil", "poison", "approval", True, event_id="click-1", actor="ana", reason="asked")
+    admin.deliver("fulfil", "poison", "approval", True, message_id="click-1", actor="ana", reason="asked")
     admin.cancel("fulfil", "poison", actor="ana", reason="obsolete")
     with mounted(app) as client:
         assert "click-1" in client.get(POISON).text.partition("Unread messages")[2]
