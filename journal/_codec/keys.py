@@ -134,14 +134,14 @@ def check_name(name: object, what: str, max_bytes: int, *, empty: bool = False) 
     """Validate a name and return it as a plain `str`. `what` identifies the argument in error messages.
 
     Raises:
-        TypeError: The name is not a string. An `op_id` may also be a `UUID`.
+        TypeError: The name is not a string. An `id` or `op_id` may also be a `UUID`.
         ValueError: The name is too long, contains a lone surrogate, or is empty and `empty` is false.
     """
     if not isinstance(name, str):
-        if what == "op_id":
+        if what in ("id", "op_id"):
             if isinstance(name, UUID):
                 return str(name)
-            raise TypeError(f"op_id (a job's id) must be a str or a UUID, not {type(name).__name__}; use str()")
+            raise TypeError(f"{what} must be a str or a UUID, not {type(name).__name__}; use str()")
         raise TypeError(f"{what} must be a str, not {type(name).__name__}")
     if not name and not empty:
         raise ValueError(f"{what} must not be empty")

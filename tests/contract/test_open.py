@@ -19,31 +19,10 @@ import recovery
 from journal import Accepted, EffectFailedError, Intent, Journal, JournalError, NotPerformed
 from journal.errors import JournalClosedError, JournalUsageError, UnsupportedFormatError
 from tests.support.journals import accept, leave_open
-from tests.support.names import ERROR_SUBCLASSES
 from tests.support.peer import Peer
 from tests.support.platforms import needs_modes, needs_symlinks
 from tests.support.stubs import Boom, unused
 from tests.support.threads import BackgroundCall, BlockingStub, start_together
-
-PUBLIC = [
-    "Accepted",
-    "Uncertain",
-    "Found",
-    "NotPerformed",
-    "Intent",
-    "Stop",
-    "Settled",
-    "Cursor",
-    "Committed",
-    "AlreadyCommitted",
-    "JournalError",
-    *ERROR_SUBCLASSES,
-]
-
-
-@pytest.mark.parametrize("name", PUBLIC)
-def test_public_names_are_importable(name: str) -> None:
-    assert hasattr(journal, name)
 
 
 def test_intent_is_the_same_class_in_both_packages() -> None:

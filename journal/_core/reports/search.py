@@ -10,7 +10,6 @@ import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import chain, groupby, islice
 from typing import Any, Final
-from uuid import UUID
 
 import msgspec
 
@@ -105,7 +104,7 @@ def check_filters(filters: Mapping[str, Any]) -> dict[str, Any]:
 
 def check_id(op_id: object) -> str:
     """Return a valid ID of a job."""
-    return check_name(str(op_id) if isinstance(op_id, UUID) else op_id, "id", OP_ID_BYTES_MAX)
+    return check_name(op_id, "id", OP_ID_BYTES_MAX)
 
 
 def _check_group(group: Any) -> str:

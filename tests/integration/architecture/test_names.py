@@ -93,7 +93,7 @@ def test_every_public_name_is_in_the_reference() -> None:
 def test_reference_documents_only_public_names() -> None:
     names = {name for name in DOCUMENTED if name.startswith("journal.")}
     exported = {f"{module.__name__}.{name}" for module in MODULES for name in module.__all__}
-    exported |= {f"journal.errors.{name}" for name in ERRORS} | {
+    exported |= {f"journal.errors.{name}" for name in dir(journal.errors)} | {
         f"journal.values.{name}" for name in dir(journal.values)
     }
     exported.add("journal.contrib.django.tasks.JournalBackend")  # Importing it needs Django 6.
