@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import sys
 import threading
+from collections.abc import Iterator
 from typing import Any, Final
 
 from journal._support import processes
@@ -17,6 +19,18 @@ def import_late(name: str) -> Any:
     """Import a module, and block `fork` meanwhile. A child forked during an import would deadlock on that module."""
     with _lock:
         return importlib.import_module(name)
+
+
+@contextlib.contextmanager
+def requiring_extra(extra: str) -> Iterator[None]:
+    """Name the extra to install if the block fails to find a module."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(
+            f"{error.name} is not installed; in your clone of effect-journal, run: pip install '.[{extra}]'",
+            name=error.name,
+        ) from error
 
 
 def is_instance(value: object, module: str, *classes: str) -> bool:

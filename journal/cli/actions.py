@@ -12,6 +12,7 @@ from typing import Annotated, Any, TextIO
 
 import structlog
 import typer
+from structlog.processors import JSONRenderer, TimeStamper, add_log_level
 
 from journal._support import files
 from journal.admin import Admin
@@ -57,11 +58,7 @@ def open_admin(
     path: JournalPath, log: Path | None, *, readonly: bool = False, output: TextIO | None = None
 ) -> Iterator[Admin]:
     """Open a journal for changes. Append its events as JSON lines to the file `log`, or else to `output`."""
-    processors: list[Any] = [
-        structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso"),
-        structlog.processors.JSONRenderer(),
-    ]
+    processors: list[Any] = [add_log_level, TimeStamper(fmt="iso"), JSONRenderer()]
     with contextlib.ExitStack() as stack:
         if log is not None:
             output = stack.enter_context(_open_log(log))

@@ -56,9 +56,8 @@ _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "han
 """Fields compared for every line that refers to a position."""
 _OPERATION_FIELDS: Final = ("stream", "sequence", "op_id", "actor")
 """Fields that the line of an operation must have, unless they are `None`."""
-_JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
 _RECORD_FIELDS: Final = (
-    *_JOB_FIELDS,
+    *("status", "operation_position", "due_at", "effect", "step", "wait", "note"),  # of jobs
     *_IDENTITY_FIELDS,
     "kind",
     "actor",
@@ -74,7 +73,6 @@ _FIELD: Final = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|-?\d[
 _MESSAGE: Final = re.compile(rf"\b(\w+)(?= journal_id=')((?:{_FIELD.pattern})+)")
 _UNIT_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _GZIP_MAGIC: Final = b"\x1f\x8b"
-_READ_ERRORS: Final = (OSError, EOFError, zlib.error)
 
 
 class Line(msgspec.Struct, frozen=True):
@@ -146,10 +144,8 @@ def providers(
             redact = app._options.get("redact")  # noqa: SLF001 - private to users
             common.fail(f"the audit did not finish: {error_text(error, redact)}")
     for finding in findings:
-        if as_json:
-            common.print_json(msgspec.to_builtins(finding, enc_hook=repr))  # A proof can be any object.
-        else:
-            common.print_line(f"{finding.kind}: {finding.problem}")
+        # A proof can be any object.
+        common.print_item(msgspec.to_builtins(finding, enc_hook=repr), f"{finding.kind}: {finding.problem}", as_json)
     common.conclude(bool(findings), "no differences found", as_json)
 
 
@@ -180,11 +176,14 @@ def logs(
         for line in filter(None, read):
             lines[line.fields["position"]].append(line)
         if read and not lines:
-            advice = "write them with logging.basicConfig or structlog's JSONRenderer"
-            common.fail(f"the logs have an unsupported format; {advice}")
+            common.fail(
+                "the logs have an unsupported format; write them with logging.basicConfig or structlog's JSONRenderer"
+            )
         if not lines:
-            advice = "pass the logs of the service that uses it, written at level info or warning"
-            common.fail(f"the logs have no events for journal {j.journal_id}; {advice}")
+            common.fail(
+                f"the logs have no events for journal {j.journal_id}; "
+                "pass the logs of the service that uses it, written at level info or warning"
+            )
         found, first, last = False, min(lines), max(lines)
         if not as_json and (first > 1 or last < j.head()):
             common.warn(f"the logs cover only positions {first} to {last} of {j.head()}; the others are not checked")
@@ -259,10 +258,9 @@ def _read_logs(paths: list[Path], journal_id: str) -> Iterator[Line | None]:
     for path in paths:
         try:
             yield from _read_log(path, journal_id)
-        except _READ_ERRORS as error:
+        except (OSError, EOFError, zlib.error) as error:
             # Skipping the file would report all of its lines as missing.
-            advice = "nothing was compared; pass an intact copy or omit the file"
-            common.fail(f"cannot read {path}: {error}; {advice}")
+            common.fail(f"cannot read {path}: {error}; nothing was compared; pass an intact copy or omit the file")
 
 
 def _read_log(path: Path, journal_id: str) -> Iterator[Line | None]:

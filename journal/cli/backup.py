@@ -126,6 +126,6 @@ def _print_result(verb: str, head: Cursor, path: Path | str, as_json: bool) -> N
     common.print_report(
         f"{verb} the journal through position {head} to {path}",
         as_json,
-        path=common.format_location(path),
+        path=str(path.absolute() if isinstance(path, Path) else path),
         head=int(head),
     )

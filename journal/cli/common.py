@@ -30,10 +30,13 @@ from journal._codec.text import (
     format_time as format_time,
 )
 from journal._runtime.handle import check_directory, import_postgres, is_postgres_url
+from journal._storage.lmdb.paths import has_journal
 from journal._support.redaction import escape as escape
 from journal.cli import EXIT_USAGE
 
-Items = TypeVar("Items", bound=Iterable[object])
+T = TypeVar("T")
+Row = dict[str, object]
+"""The cells of a row by their column names."""
 
 EXIT_FOUND: Final = 1
 
@@ -68,7 +71,6 @@ AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON object per 
 
 JSON_ERRORS: Final = (ValueError, RecursionError)
 """Raised by `json.loads` for invalid or deeply nested input."""
-_JSON_PREFIXES: Final = ("[", '"')
 _TUPLE_HINT: Final = "write a tuple key as a JSON array such as '[\"invoice\",7]'"
 _WIDTH_MAX: Final = 1_000_000
 
@@ -84,10 +86,6 @@ def open_journal(path: Path | str, *, readonly: bool = True, logger: Any = None)
         require_journal(path)
         try:
             j = journal.open(path, readonly=readonly, create=False, logger=logger)
-        except FileNotFoundError:
-            if isinstance(path, str):
-                raise
-            _fail_not_found(path)
         except OSError as error:
             if readonly or error.errno not in (errno.EACCES, errno.EROFS):
                 raise
@@ -97,13 +95,9 @@ def open_journal(path: Path | str, *, readonly: bool = True, logger: Any = None)
 
 
 def require_journal(path: Path | str) -> None:
-    """Exit with an error if `path` is missing or is an empty directory."""
-    if isinstance(path, Path) and (not path.exists() or (path.is_dir() and not any(path.iterdir()))):
-        _fail_not_found(path)
-
-
-def _fail_not_found(path: Path) -> NoReturn:
-    fail(f"no journal found at {path}; pass the directory that your service opens")
+    """Exit with an error if `path` is a missing or empty directory."""
+    if isinstance(path, Path) and not has_journal(str(path)):
+        fail(f"no journal found at {path}; pass the directory that your service opens")
 
 
 @contextlib.contextmanager
@@ -143,7 +137,7 @@ def parse_key(text: str) -> Key:
     if text.startswith("("):  # Exceptions show keys in Python's syntax.
         with contextlib.suppress(SyntaxError, TypeError, MemoryError, *JSON_ERRORS):
             text = json.dumps(parts) if isinstance(parts := ast.literal_eval(text), tuple) else text
-    if not text.startswith(_JSON_PREFIXES):
+    if not text.startswith(("[", '"')):
         return text
     try:
         key = json.loads(text)
@@ -173,11 +167,6 @@ def parse_name(text: str) -> str:
     return str(parse_key(text)) if text.startswith('"') else text
 
 
-def format_location(path: Path | str) -> str:
-    """Return an absolute path, or a URL without credentials."""
-    return str(path.absolute() if isinstance(path, Path) else path)
-
-
 def unknown_key_message(key: Key) -> str:
     """Return the error message for a key that has no record."""
     return f"no effect has the key {format_key(key)}; list keys with `journal effects`, and {_TUPLE_HINT}"
@@ -197,21 +186,22 @@ def print_json(value: Any) -> None:
     print(escape(text))
 
 
-def print_rows(rows: Iterable[Sequence[Any]], columns: Sequence[str] = ()) -> None:
+def print_table(rows: Sequence[Row], *, has_header: bool = True) -> None:
     """Print a table without wrapping, so that keys and names can be copied."""
-    table = Table(*columns, box=None, pad_edge=False, header_style="dim", show_header=bool(columns))
+    table = Table(*next(iter(rows), ()), box=None, pad_edge=False, header_style="dim", show_header=has_header)
     for row in rows:
-        table.add_row(*("" if cell is None else Text(escape(str(cell))) for cell in row))
-    Console(width=_WIDTH_MAX).print(table)
+        table.add_row(*("" if cell is None else Text(escape(str(cell))) for cell in row.values()))
+    if rows:
+        Console(width=_WIDTH_MAX).print(table)
 
 
-def print_list(items: Items, print_text: Callable[[Items], None], as_json: bool) -> None:
-    """Print each item as JSON, or else all of them with `print_text`."""
+def print_list(items: Iterable[T], to_row: Callable[[T], Row], as_json: bool) -> None:
+    """Print each item as JSON, or else as a row of a table."""
     if as_json:
         for item in items:
             print_json(item)
     else:
-        print_text(items)
+        print_table([to_row(item) for item in items])
 
 
 def print_item(item: object, text: str, as_json: bool) -> None:
@@ -227,9 +217,9 @@ def print_report(text: str, as_json: bool, **fields: object) -> None:
     print_item(fields, text, as_json)
 
 
-def conclude(has_findings: bool, all_clear: str, as_json: bool) -> None:
-    """End a check. Exit with status 1 if it has found something, and otherwise say that it has not."""
+def conclude(has_findings: bool, all_clear: str = "", as_json: bool = False) -> None:
+    """End a check. Exit with status 1 if it has found something, and otherwise print any `all_clear` message."""
     if has_findings:
         raise typer.Exit(EXIT_FOUND)
-    if not as_json:
+    if all_clear and not as_json:
         print_line(all_clear)

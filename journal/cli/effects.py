@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import shlex
 import sys
 from collections.abc import Callable, Iterable
@@ -30,7 +29,6 @@ _HINTS = {
 }
 _CELL_CHARS_MAX = 100
 """The maximum cell width. It fits a `Committed.effect_key` with a UUID, which has about 70 characters."""
-_COLUMNS = ("effect", "phase", "attempts", "last", "via", "reason", "position", "id")
 
 
 def effects(
@@ -62,15 +60,17 @@ def effects(
     """
     if unfinished + uncertain + duplicates > 1:
         common.fail("pass only one of --unfinished, --uncertain and --duplicates")
-    if duplicates:
-        if (prefix, after, limit) != (None, None, None):
-            common.fail("--duplicates cannot be combined with --prefix, --after or --limit")
-        _duplicates(path, as_json)
-        return
+    if duplicates and (prefix, after, limit) != (None, None, None):
+        common.fail("--duplicates cannot be combined with --prefix, --after or --limit")
     if unfinished and (after is not None or limit is not None):
         common.fail("--unfinished cannot be combined with --after or --limit")
     category = "unfinished" if unfinished else "uncertain" if uncertain else ""
     with common.open_journal(path) as j:
+        if duplicates:
+            found = Admin(j).duplicates()
+            common.print_list(found, duplicate_row, as_json)
+            common.conclude(bool(found))
+            return
         prefix_key = common.parse_prefix(j, prefix)
         after_key = None if after is None else common.parse_key(after)
         if unfinished:
@@ -79,54 +79,43 @@ def effects(
             records = j.effects(
                 phase="uncertain" if uncertain else None, prefix=prefix_key, after=after_key, limit=limit
             )
-        common.print_list(records, partial(_print_records, Admin(j), category=category), as_json)
-    if unfinished and records:
-        raise typer.Exit(common.EXIT_FOUND)
+        if as_json:
+            for record in records:
+                common.print_json(record)
+        elif rows := [_record_row(Admin(j), record) for record in records]:
+            common.print_table(rows)
+            if category and sys.stderr.isatty():
+                common.warn(f"{len(rows):,} {category}: {_HINTS[category]}")
+    common.conclude(unfinished and bool(records))
 
 
-def _print_records(admin: Admin, records: Iterable[EffectRecord], category: str) -> None:
-    rows = [_format_row(admin, record) for record in records]
-    common.print_rows(rows, _COLUMNS)
-    if rows and category and sys.stderr.isatty():
-        common.warn(f"{len(rows):,} {category}: {_HINTS[category]}")
+def duplicate_row(duplicate: Duplicate) -> common.Row:
+    """Describe a known duplicate, with the result that arrived late and the one that was recorded."""
+    record = duplicate.effect.record
+    return effect_row(duplicate.effect) | {
+        "position": duplicate.position,
+        "at": common.format_time(duplicate.at),
+        "earlier result": common.format_json(duplicate.result),
+        "recorded result": common.format_json(record.proof) or f"({record.phase})",
+    }
 
 
-def _duplicates(path: common.JournalPath, as_json: bool) -> None:
-    with common.open_journal(path) as j:
-        found = Admin(j).duplicates()
-    common.print_list(found, print_duplicates, as_json)
-    if found:
-        raise typer.Exit(common.EXIT_FOUND)
+def effect_row(effect: EffectDetail) -> common.Row:
+    """Describe an effect with its job."""
+    return {
+        "handler": next((job.handler for job in effect.jobs), None),
+        "id": effect.op_id and common.format_key(effect.op_id),
+        "effect": effect.call,
+        "position": effect.record.position,
+    }
 
 
-def print_duplicates(found: list[Duplicate]) -> None:
-    """Print a table of known duplicates, with the result that arrived late and the one that was recorded."""
-    rows = [
-        (
-            *_names(each.effect),
-            common.format_time(each.at),
-            each.position,
-            common.format_json(each.result),
-            common.format_json(each.effect.record.proof) or f"({each.effect.record.phase})",
-        )
-        for each in found
-    ]
-    common.print_rows(rows, ("handler", "id", "effect", "at", "position", "earlier result", "recorded result"))
-
-
-def print_effects(found: list[EffectDetail]) -> None:
-    """Print a table of effects with their jobs."""
-    common.print_rows(
-        [(*_names(each), each.record.position) for each in found], ("handler", "id", "effect", "position")
-    )
-
-
-def _names(effect: EffectDetail) -> tuple[str | None, str | None, str]:
-    return (
-        next((job.handler for job in effect.jobs), None),
-        effect.op_id and common.format_key(effect.op_id),
-        effect.call,
-    )
+def read_listed(admin: Admin, key: Key) -> EffectDetail | None:
+    """Read an effect that a listing refers to. Retention may delete it during the listing."""
+    try:
+        return admin.effect(key)
+    except EffectPrunedError:
+        return None
 
 
 def find_key(admin: Admin, target: str, name: str | None, *sources: Callable[[], list[EffectDetail]]) -> Key:
@@ -202,18 +191,16 @@ def _truncate(text: str) -> str:
     return text if len(text) <= _CELL_CHARS_MAX else text[: _CELL_CHARS_MAX - 1] + "…"
 
 
-def _format_row(admin: Admin, record: EffectRecord) -> tuple[object, ...]:
-    effect = None
-    with contextlib.suppress(EffectPrunedError):  # Retention may delete it during the listing.
-        effect = admin.effect(record.key)
+def _record_row(admin: Admin, record: EffectRecord) -> common.Row:
+    effect = read_listed(admin, record.key)
     words = APP_WORDS if effect and effect.name else {}
-    return (
-        _truncate(effect.call if effect else common.format_key(record.key)),
-        words.get(record.phase, record.phase),
-        record.attempts,
-        common.format_time(record.last_at),
-        record.via,
-        record.reason and _truncate(words.get(record.reason, record.reason)),
-        record.position,
-        effect and effect.op_id and common.format_key(effect.op_id),
-    )
+    return {
+        "effect": _truncate(effect.call if effect else common.format_key(record.key)),
+        "phase": words.get(record.phase, record.phase),
+        "attempts": record.attempts,
+        "last": common.format_time(record.last_at),
+        "via": record.via,
+        "reason": record.reason and _truncate(words.get(record.reason, record.reason)),
+        "position": record.position,
+        "id": effect and effect.op_id and common.format_key(effect.op_id),
+    }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import shlex
 from functools import partial
 from typing import Annotated, Any, Literal, cast
@@ -13,12 +12,11 @@ from msgspec.structs import replace
 from journal._codec.text import parse_labels
 from journal.admin import Admin, JobFilter, Preview
 from journal.cli import actions, common
-from journal.cli.effects import effects_of_job, find_key
+from journal.cli.effects import effects_of_job, find_key, read_listed
 from journal.cli.progress import progress
-from journal.errors import EffectPrunedError, JobNotFoundError
+from journal.errors import JobNotFoundError
 from journal.values import JobInfo
 
-JobId = Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)]
 OptionalJobId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The job's ID.", show_default=False)]
 HandlerName = Annotated[str | None, typer.Option("--handler", metavar="NAME", help="Select only this handler's jobs.")]
 _Kind = Annotated[str, typer.Argument(metavar="KIND", help="`handler` or `effect`.")]
@@ -77,7 +75,7 @@ def jobs(
         if job_id is not None:
             filters["id"] = common.parse_name(job_id)
         page = admin.jobs(**filters, after=after, limit=limit)
-        common.print_list(page.jobs, partial(print_jobs, admin), as_json)
+        common.print_list(page.jobs, partial(job_row, admin), as_json)
     if page.next:
         common.warn(f"there are more jobs; continue with --after {shlex.quote(page.next)}")
 
@@ -95,29 +93,19 @@ def _filters(admin: Admin, labels: list[str] | None, parent: str | None, **plain
     return filters
 
 
-def print_jobs(admin: Admin, found: list[JobInfo]) -> None:
-    """Print a table of jobs."""
-    rows = [
-        (
-            common.format_key(job.id),
-            job.handler,
-            job.status,
-            job.reason or (job.worker and f"on {job.worker}"),
-            common.format_time(job.updated_at),
-            job.position,
-            _blocking_call(admin, job),
-            job.error,
-        )
-        for job in found
-    ]
-    common.print_rows(rows, ("id", "handler", "status", "reason", "updated", "position", "call", "error"))
-
-
-def _blocking_call(admin: Admin, job: JobInfo) -> str | None:
-    with contextlib.suppress(EffectPrunedError):
-        if job.key and (effect := admin.effect(job.key)):
-            return effect.call
-    return None
+def job_row(admin: Admin, job: JobInfo) -> common.Row:
+    """Describe a job, with the call that holds it up."""
+    effect = read_listed(admin, job.key) if job.key else None
+    return {
+        "id": common.format_key(job.id),
+        "handler": job.handler,
+        "status": job.status,
+        "reason": job.reason or (job.worker and f"on {job.worker}"),
+        "updated": common.format_time(job.updated_at),
+        "position": job.position,
+        "call": effect and effect.call,
+        "error": job.error,
+    }
 
 
 def retry(
@@ -250,8 +238,7 @@ def _print_preview(admin: Admin, preview: Preview, as_json: bool) -> None:
     if as_json:
         common.print_json(preview)
         return
-    if preview.jobs:
-        print_jobs(admin, preview.jobs)
+    common.print_table([job_row(admin, job) for job in preview.jobs])
     if more := preview.count - len(preview.jobs):
         common.print_line(f"and {more:,} more")
     count = common.format_count(preview.count, "job")
@@ -289,7 +276,7 @@ def _apply(
 
 def deliver(
     path: common.JournalPath,
-    job_id: JobId,
+    job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's ID.", show_default=False)],
     name: Annotated[str, typer.Argument(metavar="NAME", help="The name that the job passes to `wait_for`.")],
     value: Annotated[str, typer.Argument(metavar="[JSON]", help="The message's value.")] = "null",
     *,

@@ -13,12 +13,16 @@ from journal._runtime.handle import import_postgres, is_postgres_url
 from journal.cli import common
 from journal.cli.progress import progress
 
-_SQL_HELP = "Print the SQL that creates a new PostgreSQL schema, without connecting. It cannot upgrade one."
-
 
 def migrate(
     path: common.JournalPath,
-    sql: Annotated[bool, typer.Option("--sql", help=_SQL_HELP)] = False,
+    sql: Annotated[
+        bool,
+        typer.Option(
+            "--sql",
+            help="Print the SQL that creates a new PostgreSQL schema, without connecting. It cannot upgrade one.",
+        ),
+    ] = False,
     as_json: common.AsJson = False,
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
-from operator import itemgetter
 from typing import Annotated, Any
 
 import msgspec
@@ -20,6 +19,7 @@ _Url = Annotated[Any, common.location_argument("URL", "The journal's PostgreSQL 
 _EntryIds = Annotated[
     list[int], typer.Argument(metavar="ID", help="IDs from `journal store outbox`.", show_default=False)
 ]
+_OWNER_COLUMNS = ("owner", "status", "host", "pid", "last_seen_at")
 
 
 def mark_restored(path: _Url, as_json: common.AsJson = False) -> None:
@@ -47,12 +47,7 @@ def owners(
     with _open_store(path) as store:
         found = [owner for owner in store.list_owners() if include_ended or owner.status != "ended"]
     rows = [msgspec.to_builtins(owner) | {"owner": f"{owner.owner:016x}"} for owner in found]
-    common.print_list(rows, _print_owners, as_json)
-
-
-def _print_owners(rows: list[dict[str, Any]]) -> None:
-    columns = ("owner", "status", "host", "pid", "last_seen_at")
-    common.print_rows(map(itemgetter(*columns), rows), columns)
+    common.print_list(rows, lambda row: {name: row[name] for name in _OWNER_COLUMNS}, as_json)
 
 
 def retire_owner(
@@ -88,14 +83,18 @@ def outbox(path: common.JournalPath, as_json: common.AsJson = False) -> None:
     """
     with common.open_journal(path) as j:
         entries = j.outbox()
-    common.print_list(entries, _print_entries, as_json)
-    if any(entry.reason for entry in entries):
-        raise typer.Exit(common.EXIT_FOUND)
+    common.print_list(entries, _entry_row, as_json)
+    common.conclude(any(entry.reason for entry in entries))
 
 
-def _print_entries(entries: list[OutboxEntry]) -> None:
-    rows = [(each.id, common.format_time(each.at), each.stream, each.op_id, each.reason) for each in entries]
-    common.print_rows(rows, ("id", "at", "stream", "op_id", "reason"))
+def _entry_row(entry: OutboxEntry) -> common.Row:
+    return {
+        "id": entry.id,
+        "at": common.format_time(entry.at),
+        "stream": entry.stream,
+        "op_id": entry.op_id,
+        "reason": entry.reason,
+    }
 
 
 def retry_refused(path: common.JournalPath, ids: _EntryIds, as_json: common.AsJson = False) -> None:

@@ -6,15 +6,10 @@ import contextlib
 import os
 import stat
 import sys
-import time
 from collections.abc import Callable, Iterator
-from typing import Final
 
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
-
-_UPDATE_SECONDS: Final = 0.1
-"""Limits the update rate, because updating the bar costs more than processing a record."""
 
 
 @contextlib.contextmanager
@@ -31,21 +26,9 @@ def progress(description: str, total: int | None = None, *, hidden: bool = False
     console = Console(stderr=True, soft_wrap=True)  # Let the terminal wrap long lines.
     with Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty()) as bar:
         task = bar.add_task(description, total=total)
-        next_at = 0.0
-
-        def on_progress(done: int, total: int | None = None) -> None:
-            nonlocal next_at
-            now = time.monotonic()
-            if now >= next_at:
-                next_at = now + _UPDATE_SECONDS
-                bar.update(task, completed=done, total=total)
-
-        yield on_progress
+        yield lambda done, total=None: bar.update(task, completed=done, total=total)
 
 
 def _is_piped() -> bool:
-    try:
-        mode = os.fstat(sys.stdout.fileno()).st_mode
-    except (OSError, ValueError):  # stdout is closed or has no file descriptor.
-        return False
+    mode = os.fstat(sys.stdout.fileno()).st_mode
     return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)

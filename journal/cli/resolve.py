@@ -12,7 +12,7 @@ import typer
 import journal
 from journal.admin import Admin, EffectDetail
 from journal.cli import actions, common
-from journal.cli.effects import EffectName, effects_of_job, find_key, print_effects, remark
+from journal.cli.effects import EffectName, effect_row, effects_of_job, find_key, remark
 
 Outcome = journal.Accepted[Any] | journal.Uncertain | journal.NotPerformed
 
@@ -112,7 +112,7 @@ def resolve(
         if not selected:
             common.fail("no uncertain effect matches; see `journal status`", common.EXIT_FOUND)
         if dry_run or every:
-            common.print_list(effects, print_effects, as_json)
+            common.print_list(effects, effect_row, as_json)
         if dry_run:
             return
         skipped = len(selected) - len(effects)

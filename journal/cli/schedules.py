@@ -13,19 +13,16 @@ from journal.cli import actions, common
 _LAST_JOBS: Final = 3
 
 
-def print_schedules(admin: Admin, found: list[ScheduleStatus]) -> None:
-    """Print a table of schedules."""
-    rows = [
-        (
-            each.name,
-            format_schedule(each.when, each.timezone),
-            each.next_at and common.format_time(each.next_at),
-            common.format_duration(int(each.late_seconds * 1e9)) if each.is_late else "-",
-            ", ".join(f"{job.id} {job.status}" for job in admin.jobs(handler=each.name, limit=_LAST_JOBS).jobs),
-        )
-        for each in found
-    ]
-    common.print_rows(rows, ("schedule", "when", "next tick", "late by", "last jobs"))
+def schedule_row(admin: Admin, schedule: ScheduleStatus) -> common.Row:
+    """Describe a schedule with its last jobs."""
+    jobs = admin.jobs(handler=schedule.name, limit=_LAST_JOBS).jobs
+    return {
+        "schedule": schedule.name,
+        "when": format_schedule(schedule.when, schedule.timezone),
+        "next tick": schedule.next_at and common.format_time(schedule.next_at),
+        "late by": common.format_duration(int(schedule.late_seconds * 1e9)) if schedule.is_late else "-",
+        "last jobs": ", ".join(f"{job.id} {job.status}" for job in jobs),
+    }
 
 
 def run_schedule(

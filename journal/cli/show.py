@@ -15,18 +15,9 @@ from journal._codec.text import format_call
 from journal.admin import Admin, JobDetail, Traceback
 from journal.cli import common
 from journal.cli.effects import APP_WORDS, EffectName, effects_of_job, find_key
-from journal.cli.jobs import HandlerName, explain_expiry, print_jobs
+from journal.cli.jobs import HandlerName, explain_expiry, job_row
 from journal.errors import EffectPrunedError
 from journal.values import LogEntry
-
-KeyArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="KEY",
-        help="An ID, a call such as 'mail(invoice=7)', or an effect key. Write a tuple as a JSON array: '[\"mail\",7]'.",
-        show_default=False,
-    ),
-]
 
 _DETAILS = ("wait", "operation", "attempt", "via", "reason", "error", "proof", "value", "result", "actor", "note")
 _HINTS = {
@@ -38,7 +29,14 @@ _HINTS = {
 
 def show(
     path: common.JournalPath,
-    key: KeyArgument,
+    key: Annotated[
+        str,
+        typer.Argument(
+            metavar="KEY",
+            help="An ID, a call such as 'mail(invoice=7)', or an effect key. Write a tuple as a JSON array: '[\"mail\",7]'.",
+            show_default=False,
+        ),
+    ],
     name: EffectName = None,
     handler: HandlerName = None,
     as_json: common.AsJson = False,
@@ -103,7 +101,7 @@ def _show_id(admin: Admin, op_id: str, handler: str | None, as_json: bool) -> bo
         if as_json:
             common.print_json(detail)
         else:
-            print_jobs(admin, [detail.job])
+            common.print_table([job_row(admin, detail.job)])
             for line in _describe_job(detail):
                 common.print_line(line)
             print("\nIts content was erased.\n" if detail.is_erased else "")
@@ -166,7 +164,8 @@ def _name_calls(entries: list[LogEntry]) -> dict[Any, str]:
 
 def _print_timeline(entries: list[LogEntry], words: dict[str, str], shown_error: str | None = None) -> None:
     """Print a line for each entry. Leave out an error that `shown_error` or an earlier line already starts with."""
-    rows, shown = [], [shown_error or ""]
+    rows: list[common.Row] = []
+    shown = [shown_error or ""]
     names = _name_calls(entries)
     described = {entry.fields.get("key") for entry in entries if entry.kind != "durability/call"} - {None}
     for entry in entries:
@@ -188,5 +187,12 @@ def _print_timeline(entries: list[LogEntry], words: dict[str, str], shown_error:
         details += [f"due {common.format_time(fields['due_at'])}"] if fields.get("due_at") else []
         phase = fields.get("phase", "")
         event = f"job {fields['status']}" if "status" in fields else f"{kind} {words.get(phase, phase)}"
-        rows.append((entry.position, common.format_time(entry.at), event, "  ".join(details)))
-    common.print_rows(rows)
+        rows.append(
+            {
+                "position": entry.position,
+                "at": common.format_time(entry.at),
+                "event": event,
+                "details": "  ".join(details),
+            }
+        )
+    common.print_table(rows, has_header=False)

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_list, print_rows
+from journal.cli.common import AsJson, JournalPath, format_key, open_journal, print_json, print_list, print_table
 
 _HANDLE_COUNTERS = {"commits", "entries"}
 """Statistics that count only writes since the journal was opened, and so are always 0 in this command."""
@@ -27,8 +27,10 @@ def stats(
     """Show record counts and file sizes."""
     with open_journal(path) as j:
         if by_stream:
-            streams = [{"stream": name, "epoch": j.epoch(name), "floor": int(j.floor(name))} for name in j.streams()]
-            print_list(streams, _print_streams, as_json)
+            streams: list[dict[str, Any]] = [
+                {"stream": name, "epoch": j.epoch(name), "floor": int(j.floor(name))} for name in j.streams()
+            ]
+            print_list(streams, lambda each: each | {"stream": format_key(each["stream"])}, as_json)
             return
         fields = {
             name: value for name, value in msgspec.structs.asdict(j.stats()).items() if name not in _HANDLE_COUNTERS
@@ -36,9 +38,10 @@ def stats(
     if as_json:
         print_json(fields)
     else:
-        print_rows((name, f"{value:,}" if isinstance(value, int) else value) for name, value in fields.items())
-
-
-def _print_streams(streams: list[dict[str, Any]]) -> None:
-    rows = [(format_key(each["stream"]), each["epoch"], each["floor"]) for each in streams]
-    print_rows(rows, ("stream", "epoch", "floor"))
+        print_table(
+            [
+                {"name": name, "value": f"{value:,}" if isinstance(value, int) else value}
+                for name, value in fields.items()
+            ],
+            has_header=False,
+        )

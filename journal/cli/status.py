@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
-from typing import Annotated, Any, Final
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Annotated, Final
 
 import typer
 
 from journal._codec.text import format_bounds
-from journal.admin import Admin, EffectDetail, FailureGroup, LimitStatus, Status, WorkerInfo
+from journal.admin import Admin, EffectDetail, FailureGroup, HandlerStatus, LimitStatus, Status, WorkerInfo
 from journal.cli import common
 from journal.cli.backup import describe_restore
-from journal.cli.effects import print_duplicates, remark
-from journal.cli.schedules import print_schedules
+from journal.cli.effects import duplicate_row, remark
+from journal.cli.schedules import schedule_row
 
 _LISTED_MAX: Final = 10
 """The most rows in each list, so that the output stays short."""
+_WORKER_JOBS_MAX: Final = 3
 _ERROR_CHARS_MAX: Final = 160
 _EFFECTS_MAX: Final = 500
 """The most uncertain effects that are grouped without `--full`, because each takes several reads."""
@@ -48,8 +50,7 @@ def status(
             common.print_json(vars(current) | {"failures": admin.failures()})
         else:
             _print_status(admin, current, shlex.quote(str(path)), None if full else _LISTED_MAX)
-    if current.needs_operator:
-        raise typer.Exit(common.EXIT_FOUND)
+    common.conclude(current.needs_operator)
 
 
 def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -> None:
@@ -71,18 +72,12 @@ def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -
         _print_groups(retrying, path, limit)
     if current.duplicates:
         print(f"\nKnown duplicates: {current.duplicates:,} (see `journal effects acknowledge`)")
-        print_duplicates(admin.duplicates()[:limit])
-        _print_omitted(current.duplicates, limit)
-    if limits := [each for each in current.limits if each.is_saturated or limit is None]:
-        print()
-        columns_of_limits = ("limit", "bounds", "running", "waiting", "state")
-        _print_list([_limit_row(each) for each in limits], columns_of_limits, limit)
-    if schedules := sorted(current.schedules, key=lambda each: not each.is_late):
-        print()
-        print_schedules(admin, schedules[:limit])
-        _print_omitted(len(schedules), limit)
-    _print_handlers(current, limit)
-    _print_workers(current.workers, limit)
+        _print_table(admin.duplicates(), duplicate_row, limit)
+    _print_table([each for each in current.limits if each.is_saturated or limit is None], _limit_row, limit)
+    _print_table(sorted(current.schedules, key=lambda each: not each.is_late), partial(schedule_row, admin), limit)
+    busiest = sorted(current.handlers, key=lambda each: -(each.pending + each.running + each.parked))
+    _print_table(busiest, partial(_handler_row, current.workers), limit)
+    _print_table(current.workers, partial(_worker_row, limit and _WORKER_JOBS_MAX), limit)
 
 
 def _notices(current: Status, limit: int | None) -> Iterator[str]:
@@ -149,48 +144,46 @@ def _print_error(error: str) -> None:
     common.print_line(f"    {error[:_ERROR_CHARS_MAX]}{'…' if len(error) > _ERROR_CHARS_MAX else ''}")
 
 
-def _limit_row(limit: LimitStatus) -> tuple[object, ...]:
+def _limit_row(limit: LimitStatus) -> common.Row:
     state = "saturated" if limit.is_saturated else ""
     if limit.held_until:
         state = f"held until {common.format_time(limit.held_until)}"
-    return limit.name, format_bounds(limit.concurrency, limit.rate), limit.running, limit.waiting, state
+    return {
+        "limit": limit.name,
+        "bounds": format_bounds(limit.concurrency, limit.rate),
+        "running": limit.running,
+        "waiting": limit.waiting,
+        "state": state,
+    }
 
 
-def _print_handlers(current: Status, limit: int | None) -> None:
-    busiest = sorted(current.handlers, key=lambda each: -(each.pending + each.running + each.parked))
-    rows = [
-        (
-            each.name,
-            each.pending,
-            common.format_duration(int(each.backlog_seconds * 1e9)) if each.backlog_seconds else "-",
-            each.running,
-            each.waiting,
-            each.parked,
-            sum(each.name in worker.handlers for worker in current.workers),
-        )
-        for each in busiest
-    ]
-    if rows:
+def _handler_row(workers: list[WorkerInfo], handler: HandlerStatus) -> common.Row:
+    return {
+        "handler": handler.name,
+        "backlog": handler.pending,
+        "oldest": common.format_duration(int(handler.backlog_seconds * 1e9)) if handler.backlog_seconds else "-",
+        "running": handler.running,
+        "waiting": handler.waiting,
+        "parked": handler.parked,
+        "workers": sum(handler.name in worker.handlers for worker in workers),
+    }
+
+
+def _worker_row(jobs_max: int | None, worker: WorkerInfo) -> common.Row:
+    return {
+        "worker": f"{worker.host}:{worker.pid}",
+        "started": common.format_time(worker.started_at),
+        "slots": f"{len(worker.jobs)} of {worker.concurrency}",
+        "overdue": len(worker.overdue),
+        "jobs": " ".join(f"{job.handler}/{job.id}" for job in (worker.overdue + worker.jobs)[:jobs_max]),
+    }
+
+
+def _print_table(items: Sequence[common.T], to_row: Callable[[common.T], common.Row], limit: int | None) -> None:
+    if items:
         print()
-        _print_list(rows, ("handler", "backlog", "oldest", "running", "waiting", "parked", "workers"), limit)
-
-
-def _print_workers(workers: list[WorkerInfo], limit: int | None) -> None:
-    rows = []
-    for worker in workers:
-        slots = f"{len(worker.jobs)} of {worker.concurrency}"
-        jobs = " ".join(f"{job.handler}/{job.id}" for job in (worker.overdue + worker.jobs)[: limit and 3])
-        rows.append(
-            (f"{worker.host}:{worker.pid}", common.format_time(worker.started_at), slots, len(worker.overdue), jobs)
-        )
-    if rows:
-        print()
-        _print_list(rows, ("worker", "started", "slots", "overdue", "jobs"), limit)
-
-
-def _print_list(rows: Sequence[Sequence[Any]], columns: Sequence[str], limit: int | None) -> None:
-    common.print_rows(rows[:limit], columns)
-    _print_omitted(len(rows), limit)
+        common.print_table([to_row(item) for item in items[:limit]])
+        _print_omitted(len(items), limit)
 
 
 def _print_omitted(count: int, limit: int | None, indent: str = "") -> None:

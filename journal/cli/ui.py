@@ -12,6 +12,7 @@ from typing import Annotated
 import typer
 
 from journal._support import processes
+from journal._support.imports import requiring_extra
 from journal.cli import common
 from journal.cli.actions import Actor, LogFile, open_admin
 from journal.ui import LOOPBACK_HOSTS, create_app
@@ -39,12 +40,10 @@ def ui(
 
     Prints a link with a random access token. Actions are logged to stderr, or to `--log`. Requires the `ui` extra.
     """
-    try:
+    with common.handle_errors(), requiring_extra("ui"):
         import uvicorn  # noqa: PLC0415 - the extra may be missing
 
         from journal.ui.security import TokenLogin, url_host  # noqa: PLC0415 - the extra may be missing
-    except ModuleNotFoundError as error:
-        common.fail(f"the UI needs {error.name}; in your clone of effect-journal, run: pip install '.[ui]'")
     with contextlib.ExitStack() as stack:
         admin = stack.enter_context(open_admin(path, log, readonly=not allow_writes, output=sys.stderr))
         listener = stack.enter_context(_listen(host, port))

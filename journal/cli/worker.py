@@ -18,8 +18,8 @@ from journal.cli.common import (
     fail,
     format_count,
     handle_errors,
+    print_json,
     print_line,
-    print_list,
     print_report,
 )
 from journal.cli.progress import progress
@@ -77,8 +77,11 @@ def check(target: AppName, as_json: AsJson = False) -> None:
     app = import_app(target)
     with handle_errors(TypeError), progress("replaying jobs", hidden=as_json) as on_progress:
         findings = list(app.check(progress=on_progress))
-    if findings:
-        print_list(findings, _print_findings, as_json)
+    if as_json:
+        for finding in findings:
+            print_json(finding)
+    elif findings:
+        _print_findings(findings)
     conclude(bool(findings), "no problems found", as_json)
 
 

@@ -18,7 +18,7 @@ from rich.table import Column, Table
 
 import journal
 from journal._support import processes
-from journal.cli.common import EXIT_FOUND, AsJson, fail, handle_errors, print_json
+from journal.cli.common import EXIT_FOUND, AsJson, conclude, fail, handle_errors, print_json
 from journal.cli.demo.deliveries import generate_deliveries, read_deliveries
 from journal.cli.demo.service import SERVICES
 from journal.cli.demo.trial import Result, ServiceError, Trial, run_trials
@@ -109,8 +109,7 @@ def demo(
         print_json({**setup, "passed": passed, "services": results})
     else:
         _print_results(results)
-    if not passed:
-        raise typer.Exit(EXIT_FOUND)
+    conclude(not passed)
 
 
 def _print_results(results: dict[str, Result]) -> None:

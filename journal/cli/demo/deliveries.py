@@ -25,19 +25,11 @@ class Delivery(msgspec.Struct, frozen=True):
     payload: Any
 
 
-class DeliveryError(ValueError):
-    """Raised for an invalid input line. Lines are numbered from 1."""
-
-    def __init__(self, path: Path, line: int, problem: str) -> None:
-        super().__init__(f"{path}, line {line}: {problem}; correct or remove the line")
-        self.line = line
-
-
 def read_deliveries(path: Path) -> list[Delivery]:
     """Read deliveries from a JSON Lines file, skipping blank lines.
 
     Raises:
-        DeliveryError: A line is malformed, is too large, or reuses an ID with different content.
+        ValueError: A line is malformed, is too large, or reuses an ID with different content.
         OSError: The file cannot be read.
     """
     seen: dict[str, Delivery] = {}
@@ -45,20 +37,24 @@ def read_deliveries(path: Path) -> list[Delivery]:
     for number, line in enumerate(path.read_bytes().split(b"\n"), 1):
         if not line.strip():
             continue
-        if len(line) > _LINE_BYTES_MAX:
-            raise DeliveryError(path, number, f"{len(line)} bytes exceeds the limit of {_LINE_BYTES_MAX}")
         try:
-            delivery = msgspec.json.decode(line, type=Delivery)
-            msgspec.msgpack.encode(delivery)  # Rejects integers wider than 64 bits.
-            Codec().json.dump([delivery.payload], VALUE_BYTES_MAX)  # As deeply nested as in the operation.
+            deliveries.append(_parse(line, seen))
         except (msgspec.DecodeError, ValueError, ValueRejectedError, RecursionError, OverflowError) as error:
-            raise DeliveryError(path, number, str(error)) from error
-        if not 0 < len(delivery.delivery.encode()) <= _ID_BYTES_MAX:
-            raise DeliveryError(path, number, f"`delivery` must be 1 to {_ID_BYTES_MAX} bytes long")
-        if seen.setdefault(delivery.delivery, delivery) != delivery:
-            raise DeliveryError(path, number, f"delivery {delivery.delivery!r} appeared earlier with different content")
-        deliveries.append(delivery)
+            raise ValueError(f"{path}, line {number}: {error}; correct or remove the line") from error
     return deliveries
+
+
+def _parse(line: bytes, seen: dict[str, Delivery]) -> Delivery:
+    if len(line) > _LINE_BYTES_MAX:
+        raise ValueError(f"{len(line)} bytes exceeds the limit of {_LINE_BYTES_MAX}")
+    delivery = msgspec.json.decode(line, type=Delivery)
+    msgspec.msgpack.encode(delivery)  # Rejects integers wider than 64 bits.
+    Codec().json.dump([delivery.payload], VALUE_BYTES_MAX)  # As deeply nested as in the operation.
+    if not 0 < len(delivery.delivery.encode()) <= _ID_BYTES_MAX:
+        raise ValueError(f"`delivery` must be 1 to {_ID_BYTES_MAX} bytes long")
+    if seen.setdefault(delivery.delivery, delivery) != delivery:
+        raise ValueError(f"delivery {delivery.delivery!r} appeared earlier with different content")
+    return delivery
 
 
 def generate_deliveries(seed: int, *, unique: int = 162, repeated: int = 18) -> list[Delivery]:

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 from journal.cli.app import app
 from journal.cli.demo import command
-from journal.cli.demo.deliveries import Delivery, DeliveryError, read_deliveries
+from journal.cli.demo.deliveries import Delivery, read_deliveries
 
 OPTIONS: Final = ("--input", "--seed", "--kills", "--json", "--keep", "--help", "--version", "demo", "--", "-")
 
@@ -96,8 +96,9 @@ def test_any_input_is_parsed_or_rejected_with_a_line_number(content: list[bytes]
         whole = path.read_bytes().split(b"\n")
         try:
             found = read_deliveries(path)
-        except DeliveryError as error:
-            assert whole[error.line - 1].strip()
+        except ValueError as error:
+            number = str(error).removeprefix(f"{path}, line ").partition(":")[0]
+            assert whole[int(number) - 1].strip()
             return
 
     assert len(found) == sum(bool(line.strip()) for line in whole)
