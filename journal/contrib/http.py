@@ -13,16 +13,12 @@ from typing import Any, Final, cast
 
 from journal import NotPerformed, RetryAfter, current_attempt
 from journal._runtime.attempts import use_helper
+from journal._support.imports import requiring_extra
 from journal._support.marks import mark_misuse, mark_unsent, mark_wrapper
 from journal._support.redaction import error_text, hide, is_hiding, mask_credentials
 
-try:
+with requiring_extra("http"):
     import httpx
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "journal.contrib.http requires httpx; in your clone of effect-journal, run: pip install '.[http]'",
-        name=error.name,
-    ) from error
 
 __all__ = ["Rejected", "send", "send_async"]
 

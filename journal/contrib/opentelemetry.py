@@ -14,17 +14,12 @@ from typing import Any, Final
 
 from journal import App
 from journal._runtime.logs import check_logger, structured
+from journal._support.imports import requiring_extra
 from journal.values import JobInfo
 
-try:
+with requiring_extra("opentelemetry"):
     from opentelemetry import context, metrics, trace
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "journal.contrib.opentelemetry requires opentelemetry-api; "
-        "in your clone of effect-journal, run: pip install '.[opentelemetry]'",
-        name=error.name,
-    ) from error
 
 __all__ = ["OpenTelemetryLogger"]
 

@@ -14,19 +14,14 @@ from typing import Final
 
 from journal import AsyncJournal, Journal
 from journal._runtime.logs import structured
+from journal._support.imports import requiring_extra
 from journal.admin import Admin, Status
 from journal.errors import JournalClosedError
 from journal.values import Stats
 
-try:
+with requiring_extra("prometheus"):
     from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
     from prometheus_client.registry import Collector
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "journal.contrib.prometheus requires prometheus-client; "
-        "in your clone of effect-journal, run: pip install '.[prometheus]'",
-        name=error.name,
-    ) from error
 
 __all__ = ["JournalCollector"]
 
@@ -162,7 +157,7 @@ def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
 
 class _StatsCache:
     def __init__(self, journal: Journal | AsyncJournal) -> None:
-        self._journal = journal
+        self._journal = journal if isinstance(journal, Journal) else journal.sync
         self._stats: Stats | None = None
         self._expires_at = -math.inf
         self._is_remote = journal.path.startswith("postgresql://")
@@ -178,8 +173,7 @@ class _StatsCache:
 
     def _read_head(self) -> None:
         try:
-            journal = self._journal if isinstance(self._journal, Journal) else self._journal.sync
-            journal.head()
+            self._journal.head()
         except Exception as error:  # noqa: BLE001 - raised by `_wait_for_probe`
             self._probe_error = error
         else:
@@ -197,11 +191,9 @@ class _StatsCache:
         """Return the statistics and the status, or `None` if a read fails or the probe is not done by `deadline`."""
         try:
             self._wait_for_probe(deadline)
-            if isinstance(self._journal, Journal):
-                return self._read(self._journal)
-            # A registry cannot await, and `sync` rejects calls from an event loop's thread.
+            # A registry cannot await, and `AsyncJournal.sync` rejects calls from an event loop's thread.
             with ThreadPoolExecutor(1) as executor:
-                return executor.submit(self._read, self._journal.sync).result()
+                return executor.submit(self._read).result()
         except JournalClosedError:
             return None
         except Exception as error:  # noqa: BLE001 - one journal must not fail the whole scrape
@@ -210,12 +202,12 @@ class _StatsCache:
             )
             return None
 
-    def _read(self, journal: Journal) -> tuple[Stats, Status]:
-        status = Admin(journal).status()
+    def _read(self) -> tuple[Stats, Status]:
+        status = Admin(self._journal).status()
         if self._stats is None or time.monotonic() >= self._expires_at:
             timer = time.monotonic if self._is_remote else time.thread_time
             started = timer()
-            self._stats = journal.stats()
+            self._stats = self._journal.stats()
             seconds = timer() - started
             if seconds > _UNCACHED_SECONDS_MAX:
                 self._expires_at = time.monotonic() + seconds / _CPU_SHARE_MAX

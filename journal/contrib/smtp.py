@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import dataclasses
 import email.policy
 import io
 import re
@@ -81,12 +82,11 @@ class RecipientRefused(NotPerformed, smtplib.SMTPRecipientsRefused):
     """
 
 
+@dataclasses.dataclass(eq=False)
 class _RefusedError(Exception):
     """The server has answered with an error, so the connection can be used again."""
 
-    def __init__(self, public: NotPerformed) -> None:
-        super().__init__(public)
-        self.public = public
+    public: NotPerformed
 
 
 class _Mail(NamedTuple):

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._core.validation import check_int
 from journal.testing import trials
 from journal.testing.analysis import State, baseline_violations, crash_violations
 from journal.testing.injector import Trace
@@ -107,8 +108,7 @@ def after_crash(
         TypeError: If no fake provider is given, or an argument has the wrong type.
         ValueError: If `number` is out of range, or `timeout` is not positive.
     """
-    if type(number) is not int:
-        raise TypeError(f"number must be an integer from Violation.number; got {number!r}")
+    check_int(number, "number")
     runner = trials.Runner(
         scenario, providers, to_seconds(timeout, "timeout", allow_zero=False), key_of=lambda key: key
     )

@@ -1,4 +1,4 @@
-"""Access to the journal's internals. The other modules of `journal.testing` use only the public API.
+"""Hooks into the journal's drivers and log events, for the crash tests.
 
 The `watch_*` functions patch the journal permanently. Call them only in a process that exits after the test.
 """
@@ -8,12 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from journal import Key
-from journal._codec.keys import decode_key, encode_key
 from journal._core.requests import Reconcile, Run, Steps, Together
 from journal._runtime.async_driver import AsyncDriver
 from journal._runtime.logs import EventLog
-from journal._runtime.singleflight import enclosing_calls
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Decision, Write
 
@@ -45,11 +42,6 @@ def step_name(request: object) -> str | None:
     return _STEP_NAMES.get(type(request))
 
 
-def reconciled_key(request: object) -> Key | None:
-    """Return the effect's key if an action that `watch_steps` reported is a `reconcile` lookup."""
-    return decode_key(request.entry.key) if isinstance(request, Reconcile) else None
-
-
 def watch_log(callback: Callable[[str, dict[str, Any]], None]) -> None:
     """Call `callback(event, fields)` for the journal's log events, whatever the log level.
 
@@ -62,16 +54,6 @@ def watch_log(callback: Callable[[str, dict[str, Any]], None]) -> None:
         emit(self, level, event, **fields)
 
     EventLog.emit = watched_emit  # type: ignore[method-assign]  # intentional patch
-
-
-def active_keys() -> list[Key]:
-    """Return the keys of the effects that the calling code is running inside. There are several if they are nested."""
-    return [call.request.key for call in enclosing_calls()]
-
-
-def normalize_key(key: Key) -> Key:
-    """Return `key` as the journal would read it back. Raise `TypeError` or `ValueError` if it is invalid."""
-    return decode_key(encode_key(key))
 
 
 def _watched(protocol: Steps[Any], callback: Callable[[str, object], None]) -> Steps[Any]:

@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
 from journal import Key, NotPerformed
+from journal._codec.keys import decode_key, encode_key
+from journal._runtime.singleflight import enclosing_calls
 from journal._support import processes
 from journal.testing.clock import is_duration
-from journal.testing.instrumentation import active_keys, normalize_key
 from journal.testing.memory import TRIAL_DIRECTORY, memory_directory
 
 _FAULTS: Final[dict[str, type[Exception]]] = {
@@ -347,7 +348,9 @@ def _record_lookup(db: sqlite3.Connection, encoded_key: str | None) -> None:
         INSERT INTO lookups SELECT :key, json_group_array(effect) FROM reconciling
         WHERE :callers = '[]' OR effect IN (SELECT value FROM json_each(:callers))
     """
-    db.execute(query, {"key": encoded_key, "callers": json.dumps([_encode(key) for key in active_keys()])})
+    db.execute(
+        query, {"key": encoded_key, "callers": json.dumps([_encode(call.request.key) for call in enclosing_calls()])}
+    )
 
 
 def _remove_directory(directory: Path, owner_pid: int) -> None:
@@ -356,7 +359,8 @@ def _remove_directory(directory: Path, owner_pid: int) -> None:
 
 
 def _encode(key: Key) -> str:
-    return json.dumps(normalize_key(key))
+    """Encode a key as the journal would read it back. Raise `TypeError` or `ValueError` if it is invalid."""
+    return json.dumps(decode_key(encode_key(key)))
 
 
 def _decode(encoded: str) -> Key:

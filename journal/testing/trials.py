@@ -20,11 +20,14 @@ from typing import Any, Final
 import msgspec
 
 import journal
+from journal._codec.keys import decode_key
+from journal._core.requests import Reconcile
+from journal._core.validation import check_function
 from journal._support import processes
 from journal.admin import Admin
 from journal.testing.analysis import UNSETTLED_PHASES, State
 from journal.testing.injector import CrashInjector, Trace
-from journal.testing.instrumentation import reconciled_key, watch_steps
+from journal.testing.instrumentation import watch_steps
 from journal.testing.memory import TRIAL_DIRECTORY, temporary_directory
 from journal.testing.processes import ProcessResult, Write, format_error, run_in_child
 from journal.testing.provider import FakeProvider, Provider, ProviderState
@@ -72,8 +75,7 @@ class Runner(msgspec.Struct, frozen=True):
     def __post_init__(self) -> None:
         if not processes.HAS_FORK:
             raise NotImplementedError("crash tests need `os.fork`, which Windows lacks; run them on Linux or macOS")
-        if not callable(self.scenario):
-            raise TypeError(f"scenario must be a function that takes a path; got {self.scenario!r}")
+        check_function(self.scenario, "scenario", ("path",), is_async=True, may_yield=True)
         if not self.providers:
             raise TypeError("at least one provider is required; pass the providers that the scenario calls")
         for provider in self.providers:
@@ -196,9 +198,9 @@ class Runner(msgspec.Struct, frozen=True):
         write(msgspec.json.encode(injector.trace(exit_error)).decode())
 
     def _track_reconcile(self, when: str, request: object) -> None:
-        if (key := reconciled_key(request)) is not None:
+        if isinstance(request, Reconcile):
             for fake in self.fakes:
-                fake.set_reconciling(key, is_active=when == "before")
+                fake.set_reconciling(decode_key(request.entry.key), is_active=when == "before")
 
 
 def fake_state(provider: Provider) -> ProviderState | None:

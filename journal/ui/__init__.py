@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable, Collection
 from typing import TYPE_CHECKING
 
 from journal import App, Journal
+from journal._core.validation import check_bool, check_function
+from journal._support.imports import requiring_extra
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -44,13 +46,8 @@ def create_app(
     """
     if not isinstance(source, App | Journal):
         raise TypeError(f"source must be an App or an open Journal, not {type(source).__name__}")
-    if not callable(authorize):
-        raise TypeError(f"authorize must be a function that returns the operator's name, not {authorize!r}")
-    if not isinstance(allow_writes, bool):
-        raise TypeError(f"allow_writes must be True or False, not {allow_writes!r}")
-    try:
+    check_function(authorize, "authorize", ("request",), is_async=True)
+    check_bool(allow_writes, "allow_writes")
+    with requiring_extra("ui"):
         from journal.ui import security, views  # noqa: PLC0415 - the extra may be missing
-    except ModuleNotFoundError as error:
-        error.add_note("In your clone of effect-journal, run: pip install '.[ui]'")
-        raise
     return security.Guard(views.Site(source, allow_writes).router(), authorize, allowed_hosts)

@@ -15,18 +15,14 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from journal import App, Handler, Job
+from journal._support.imports import requiring_extra
 from journal.errors import JobNotFoundError
 
-try:
+with requiring_extra("django"):
     from asgiref.sync import SyncToAsync
     from django.conf import settings
     from django.core.exceptions import ImproperlyConfigured
     from django.db import connections
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "journal.contrib.django requires Django; in your clone of effect-journal, run: pip install '.[django]'",
-        name=error.name,
-    ) from error
 
 from journal.contrib.django._commits import apply_on_commit
 from journal.contrib.django._isolation import ProjectApp
