@@ -95,7 +95,7 @@ def _filters(admin: Admin, labels: list[str] | None, parent: str | None, **plain
 
 def job_row(admin: Admin, job: JobInfo) -> common.Row:
     """Describe a job, with the call that holds it up."""
-    effect = read_listed(admin, job.key) if job.key else None
+    effect = job.key and read_listed(admin, job.key)
     return {
         "id": common.format_key(job.id),
         "handler": job.handler,
