@@ -1,7 +1,7 @@
 """Wrappers that make an LMDB environment safe to share between processes on macOS and Windows.
 
 Both serialize some of LMDB's calls with a guard: a lock on LMDB's lock file, which the kernel releases if its holder
-dies. docs/production/platforms.md describes the problems that they solve.
+dies.
 """
 
 from __future__ import annotations

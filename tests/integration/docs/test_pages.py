@@ -25,7 +25,7 @@ PAGES_TO_RUN = [
 def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
     guides = [
         *ROOT.glob("docs/jobs/*.md"),
-        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents", "ui")),
+        *(ROOT / f"docs/production/{name}.md" for name in ("deploy", "incidents")),
     ]
     terms = re.compile(r"\bstalled|unresolved|unfinished|\bintents?\b|\bproof", re.IGNORECASE)
 
@@ -106,7 +106,6 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
 def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
-    guides.remove(ROOT / "docs" / "production" / "storage-errors.md")  # It is about the log, and not about jobs.
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
 
     found = {(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8").lower())}
