@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 from collections.abc import Callable
 from pathlib import Path
@@ -44,7 +45,7 @@ def test_effects_reports_corruption(path: Path) -> None:
     for options in ((), ("--json",), ("--unfinished",)):
         found = run("effects", path, *options)
         assert found.exit_code == 2
-        assert "'charge'" in found.stderr
+        assert re.search("of effect .* is corrupt", found.stderr)
     assert [entry["position"] for entry in run_json("log", path) if entry["kind"] == "corrupt"] == [6, 8]
 
 
