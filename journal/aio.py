@@ -230,7 +230,7 @@ class AsyncJournal(JournalBase):
 
         This is the async form of `Journal.drain`, which has the details.
         """
-        self._handle.check_writable()
+        self._handle.check(is_write=True)
         return await self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     async def outbox(self) -> list[values.OutboxEntry]:

@@ -31,7 +31,7 @@ from journal._core.requests import Steps
 from journal._core.validation import check_bool
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.attempts import Signal
-from journal._runtime.handle import Handle, JournalBase
+from journal._runtime.handle import Handle, JournalBase, check_directory
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Reader
 from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
@@ -253,9 +253,8 @@ class Journal(JournalBase):
             ValueError: The connection is in autocommit mode outside a transaction.
             InvalidOperationError: The operation cannot be stored.
         """
-        self._check_caller()
         entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
-        self._handle.enqueue(connection, [entry])
+        self._checked().enqueue(connection, [entry])
 
     def drain(self) -> int:
         """Move the events that are waiting in the outbox into the journal, and return how many were new.
@@ -266,7 +265,7 @@ class Journal(JournalBase):
         Each operation gets the same checks as in `append`, with the options of this `Journal` object. A rejected
         operation stays in the table, and `outbox()` lists it with the reason.
         """
-        self._handle.check_writable()
+        self._handle.check(is_write=True)
         return self._run(outbox.drain(self._ctx, self._handle.hooks))
 
     def outbox(self) -> list[values.OutboxEntry]:
@@ -897,8 +896,7 @@ class Journal(JournalBase):
 
         The records are counted on each call, so it takes longer for a large journal.
         """
-        self._check_caller()
-        return self._handle.stats()
+        return self._checked().stats()
 
     def verify(self, *, deep: bool = False) -> Iterator[values.Finding]:
         """Check the journal for corruption, and yield a `Finding` for each problem. A healthy journal yields nothing.
@@ -911,8 +909,7 @@ class Journal(JournalBase):
             ChildProcessError: No Python interpreter can be started to check a large or corrupt file.
             JournalBusyError: Another process kept replacing the data file for 30 seconds.
         """
-        self._check_caller()
-        self._handle.check()
+        self._checked()
         check_bool(deep, "deep")
         if deep and self._handle.hooks.reducer is None:
             raise TypeError("verify(deep=True) needs a reducer; open the journal with state=journal.Reducer(...)")
@@ -937,8 +934,7 @@ class Journal(JournalBase):
             JournalFullError: The disk is full.
             JournalBusyError: Another backup to the same directory is running.
         """
-        self._check_caller()
-        return self._handle.backup(directory)
+        return values.Cursor(self._checked().store.backup(check_directory(directory)))
 
     def vacuum(self) -> int:
         """Shrink the journal's data file after records were deleted, and return the number of bytes freed.
@@ -951,8 +947,7 @@ class Journal(JournalBase):
             JournalFullError: There is no space for the new file.
             CorruptRecordError: A record is corrupt.
         """
-        self._check_caller()
-        return self._handle.rewrite(self._store.vacuum)
+        return self._checked(is_write=True).group.run_exclusively(self._store.vacuum)
 
     def rebuild(self) -> None:
         """Repair a local journal whose indexes are corrupt, by recreating them from its records.
@@ -966,8 +961,7 @@ class Journal(JournalBase):
             CorruptRecordError: A record is corrupt.
             TypeError: The journal is on PostgreSQL.
         """
-        self._check_caller()
-        self._handle.rewrite(self._store.rebuild)
+        self._checked(is_write=True).group.run_exclusively(self._store.rebuild)
 
     def restored(self) -> values.Restored | None:
         """Return `None` for an ordinary journal, or a `Restored` if this journal comes from a backup.
@@ -991,21 +985,23 @@ class Journal(JournalBase):
     def _check_caller(self) -> None:
         """Raise if the calling thread must not block. `AsyncJournal.sync` overrides this."""
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _checked(self, *, is_write: bool = False) -> Handle:
+        """Return the handle, or raise if the caller cannot use it."""
         self._check_caller()
-        self._handle.check()
-        return SyncDriver(self._handle).run(steps)
+        self._handle.check(is_write=is_write)
+        return self._handle
+
+    def _run(self, steps: Steps[T]) -> T:
+        return SyncDriver(self._checked()).run(steps)
 
     def _read(self, function: Callable[..., T], *arguments: Any) -> T:
         self._check_caller()
         return self._handle.read(lambda reader: function(reader, *arguments))
 
-    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] | None = None) -> Iterator[T]:
-        self._check_caller()
-        self._handle.check()
-        if check is not None:
-            self._handle.read(check)
-        return chain.from_iterable(iter(partial(self._next_page, pages), None))
+    def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] = lambda _: None) -> Iterator[T]:
+        self._read(check)
+        next_page = partial(self._read, lambda _: next(pages, None))
+        return chain.from_iterable(iter(next_page, None))
 
     def _follow(self, stream: str | None, after: int) -> Iterator[values.Committed]:
         with self._handle.until_closed():
@@ -1013,10 +1009,6 @@ class Journal(JournalBase):
                 page = self._run(log_reading.next_operations(self._ctx, self._handle.hooks, stream, after))
                 yield from page
                 after = page[-1].position
-
-    def _next_page(self, pages: Iterator[list[T]]) -> list[T] | None:
-        self._check_caller()
-        return self._handle.read(lambda _: next(pages, None))
 
     def _check_snapshots(self) -> Iterator[values.Finding]:
         for stream in self.streams():

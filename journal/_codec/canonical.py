@@ -102,24 +102,23 @@ def _content_form(value: Any, encoder: Encoder, path: Path) -> bytes:
 def _scalar_form(value: object) -> bytes | None:
     match value:
         case None | bool():
-            form = encode_sorted(value)
+            return encode_sorted(value)
         case str():
-            form = encode_sorted(str.__str__(value))
+            return encode_sorted(str.__str__(value))
         case int():
-            form = b"%d" % value
+            return b"%d" % value
         case float():
-            form = encode_sorted(normalize_float(value)) if math.isfinite(value) else b"float(%f)" % value
+            return encode_sorted(normalize_float(value)) if math.isfinite(value) else b"float(%f)" % value
         case Decimal():
             return _decimal_form(value)
         case bytes() | bytearray() | memoryview() | msgspec.Raw():
-            form = _labelled("bytes", [encode_sorted(bytes(value))])
+            return _labelled("bytes", [encode_sorted(bytes(value))])
         case dt.datetime() if value.utcoffset() is not None:
-            form = _labelled("instant", [encode_sorted(value - _EPOCH)])
+            return _labelled("instant", [encode_sorted(value - _EPOCH)])
         case dt.time() if value.utcoffset() is not None:
-            form = _labelled("time", [encode_sorted(dt.datetime.combine(_EPOCH, value) - _EPOCH)])
+            return _labelled("time", [encode_sorted(dt.datetime.combine(_EPOCH, value) - _EPOCH)])
         case _:
             return None
-    return form
 
 
 def _decimal_form(value: Decimal) -> bytes | None:

@@ -201,9 +201,8 @@ class TypeCodec:
                 pass
         if not is_identical:
             data, decoded = self._dump_general(value)
-        size = len(data)
-        if size > max_bytes:
-            raise ValueRejectedError(f"value is too large: {size} bytes of JSON, and the limit is {max_bytes}")
+        if len(data) > max_bytes:
+            raise ValueRejectedError(f"value is too large: {len(data)} bytes of JSON, and the limit is {max_bytes}")
         return data, decoded
 
     def _dump_general(self, value: Any) -> tuple[bytes, Any]:

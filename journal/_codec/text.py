@@ -46,13 +46,12 @@ def format_duration(nanoseconds: int) -> str:
         return f"{max(0, nanoseconds) / 1_000_000:.3g} ms"
     if nanoseconds < 60_000_000_000:
         return f"{nanoseconds / 1_000_000_000:.3g} s"
-    seconds = nanoseconds // 1_000_000_000
+    seconds = nanoseconds // _BILLION
     parts = []
     for size, unit in _UNITS:
         count, seconds = divmod(seconds, size)
-        parts.append((count, unit))
-    while not parts[0][0]:
-        parts.pop(0)
+        if count or parts:
+            parts.append((count, unit))
     return " ".join(f"{count:,} {unit}" for count, unit in parts[:2] if count)
 
 

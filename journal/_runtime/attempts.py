@@ -42,6 +42,7 @@ class Signal:
         self.last_at = entry.started_at or entry.at
         self.deadline = time.monotonic() + seconds
         self._cancelled = threading.Event()
+        self._wakeups: list[LoopWakeup] = []  # of the tasks in `AsyncSignal.wait`
 
     @property
     def cancelled(self) -> bool:
@@ -64,6 +65,8 @@ class Signal:
         The journal calls this when it stops waiting for the lookup's answer. You rarely need to.
         """
         self._cancelled.set()
+        for wakeup in self._wakeups[:]:
+            wakeup.set()
 
     def _limit(self, seconds: float) -> float:
         return min(seconds, self.deadline - time.monotonic(), threading.TIMEOUT_MAX)
@@ -77,13 +80,9 @@ class Signal:
 class AsyncSignal(Signal):
     """Tells a `reconcile` lookup of an `AsyncJournal` which effect to look for, and how much time it has.
 
-    The lookup receives it as its only argument, and can ignore it. It has the attributes of `Signal`, such as `key` and
-    `cancelled`. The difference is that an `async def` lookup must await its `wait` method.
+    The lookup receives it as its only argument, and can ignore it. It has the members of `Signal`, such as `key`,
+    `cancelled` and `cancel`. The difference is that an `async def` lookup must await its `wait` method.
     """
-
-    def __init__(self, entry: EffectEntry, seconds: float) -> None:
-        super().__init__(entry, seconds)
-        self._wakeups: list[LoopWakeup] = []
 
     def wait(self, seconds: Duration) -> Any:
         """Sleep inside a `reconcile` lookup, for example between two requests, but wake early if its time is over.
@@ -99,15 +98,6 @@ class AsyncSignal(Signal):
             return super().wait(seconds)
         seconds = _sleep_seconds(seconds)
         return self._wait(seconds, self._limit(seconds))
-
-    def cancel(self) -> None:
-        """Tell the running `reconcile` lookup to give up: `cancelled` becomes true, and `wait` returns at once.
-
-        The journal calls this when it stops waiting for the lookup's answer. You rarely need to.
-        """
-        super().cancel()
-        for wakeup in self._wakeups[:]:
-            wakeup.set()
 
     async def _wait(self, seconds: float, limited: float) -> bool:
         self._wakeups.append(wakeup := LoopWakeup())

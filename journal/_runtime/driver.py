@@ -35,31 +35,33 @@ class Driver(msgspec.Struct, eq=False):
 
     def acquire(self, request: Acquire, is_lost: Callable[[], bool] | None) -> InFlightCall:
         """Try to lock a key, and return the lock's holder. On success, the holder is `self.leases[-1]`."""
-        handle = self.handle
-        if not handle.store.owner:
-            handle.check_writable()
-        own = InFlightCall(handle.in_flight.calls, request, threading.get_ident(), is_lost)
-        leases = (own,)
-        for lease in self.leases:
-            if not lease.is_released:
-                leases = (lease, *leases)  # type: ignore[assignment]  # grows
-        self.leases = leases
-        return handle.in_flight.acquire(own)
+        if not self.handle.store.owner:
+            self.handle.check(is_write=True)
+        own = InFlightCall(self.handle.in_flight.calls, request, threading.get_ident(), is_lost)
+        held = [lease for lease in self.leases if not lease.is_released]
+        self.leases = (*held, own)
+        return self.handle.in_flight.acquire(own)
 
     def scope(self, request: Run | Reconcile | Callback) -> CallScope:
         """Return the `current_scope` for the function of a request."""
-        attempt, journal_id = None, self.handle.store.journal_id
+        attempt, store = None, self.handle.store
         if type(request) is Run and request.intent is not None:
-            attempt = RunningAttempt(request.intent, journal_id, request.deadline, is_lookup=False)
-            attempt.forget_after, attempt.store = self.handle.forget_after, self.handle.store
+            attempt = RunningAttempt(
+                request.intent,
+                store.journal_id,
+                request.deadline,
+                is_lookup=False,
+                forget_after=self.handle.forget_after,
+                store=store,
+            )
         elif type(request) is Reconcile:
-            attempt = RunningAttempt(request.entry, journal_id, None, is_lookup=True)
+            attempt = RunningAttempt(request.entry, store.journal_id, None, is_lookup=True)
         outer = current_scope.get()
         if outer is None:
             return CallScope(self.leases, attempt)
         calls = (*[call for call in outer.calls if not call.is_released], *self.leases)
         if attempt is None and len(calls) > len(self.leases):
-            return CallScope(calls, outer.attempt)
+            attempt = outer.attempt
         return CallScope(calls, attempt)
 
     def log(self, request: Log) -> None:

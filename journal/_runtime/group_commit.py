@@ -37,14 +37,9 @@ class _Waiter(msgspec.Struct, eq=False):
     writes: Sequence[Pending]
     deadline: float
     thread: int
-    wakeup: Wakeup
+    wakeup: Wakeup = msgspec.field(default_factory=Wakeup)
     is_done: bool = False
     has_left: bool = False
-
-
-class _ThreadState(threading.local):
-    def __init__(self) -> None:
-        self.wakeup = Wakeup()  # If it is still set from an earlier commit, the waiter only checks once more.
 
 
 class GroupCommit:
@@ -58,7 +53,6 @@ class GroupCommit:
         # Both locks are reentrant for the sake of signal handlers.
         self._commit_lock = threading.RLock()
         self._queue_lock = threading.RLock()
-        self._thread = _ThreadState()
         self._leader = 0
         self._queue: list[_Waiter] = []
         self._batch: list[Pending] = []
@@ -71,11 +65,10 @@ class GroupCommit:
         to wait, and always uses the queue so that it can withdraw them.
         """
         thread = threading.get_ident()
-        if self._leader == thread or self._store.in_transaction():
-            self.check_reentry()
+        self.check_reentry()
         if since or self._leader or self._queue or self._answered:
             deadline = (since or time.monotonic()) + self._wait_timeout
-            self._commit_queued(_Waiter(writes, deadline, thread, self._thread.wakeup))
+            self._commit_queued(_Waiter(writes, deadline, thread))
             return
         try:
             with self._commit_lock:
@@ -110,8 +103,7 @@ class GroupCommit:
                 else:
                     is_overdue = not waiter.wakeup.wait()
             waiter.has_left = True
-            if self._answered or self._queue:
-                self._wake_next()
+            self._wake_next()
         except BaseException as error:
             self._leave_early(waiter, error)
             raise
@@ -184,15 +176,12 @@ class GroupCommit:
         with self._queue_lock:
             remaining = []
             for waiter in self._queue:
-                for write in waiter.writes:
-                    if write.result is None:
-                        if not waiter.has_left:
-                            remaining.append(waiter)
-                        break
-                else:
+                if all(write.result is not None for write in waiter.writes):
                     if waiter.thread != self._leader:
                         self._answered.append(waiter)
                     waiter.is_done = True
+                elif not waiter.has_left:
+                    remaining.append(waiter)
             self._queue, self._batch = remaining, []
             self._leader = 0
 

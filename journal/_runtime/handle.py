@@ -42,7 +42,7 @@ from journal.errors import (
     JournalUnavailableError,
     JournalUsageError,
 )
-from journal.values import Cursor, Stats
+from journal.values import Stats
 from recovery.retry import to_seconds
 
 T = TypeVar("T")
@@ -56,7 +56,7 @@ CALLBACK_THREADS_MAX: Final = 256
 
 
 class _Backend(_store.Store, _store.Maintenance, Protocol):
-    pass
+    """A store that also has the maintenance operations."""
 
 
 class Handle:
@@ -97,8 +97,9 @@ class Handle:
             )
             now = remote.now if options.clock is time.time_ns else now
         elif (options.schema, options.failover, options.connect) != (None, None, None):
-            schema, failover = options.schema, options.failover
-            raise ValueError(f"{schema=}, {failover=} and connect need a postgresql:// URL as the path")
+            raise ValueError(
+                f"schema={options.schema!r}, failover={options.failover!r} and connect need a postgresql:// URL as the path"
+            )
         elif path == MemoryStore.location:
             if readonly or not options.create:
                 raise ValueError("an in-memory journal is always new and writable; omit readonly and create")
@@ -157,9 +158,9 @@ class Handle:
     def _on_heartbeat(self) -> None:
         if self._may_have_lost_outcomes:
             self._may_have_lost_outcomes = False
-            self.pool.start(ThreadCall(self._release_ended_intents, lambda: None))
+            self.pool.start(ThreadCall(self._release_ended_intents))
         elif self.ctx.unsent or self.ctx.postponed:
-            self.pool.start(ThreadCall(self.commit_unsent, lambda: None))
+            self.pool.start(ThreadCall(self.commit_unsent))
 
     def _release_ended_intents(self) -> None:
         """Release this handle's intents that appear to be running only because a failover lost their outcomes.
@@ -194,7 +195,7 @@ class Handle:
                 late.mark_sent(self.ctx, write.result.write.answer)
                 self.log.committed(write.result, None)
 
-    def check(self, is_write: bool = False, may_be_closed: bool = False) -> None:
+    def check(self, *, is_write: bool = False, may_be_closed: bool = False) -> None:
         """Reject a call in a forked child, inside a hook or after `close`, and a write through a read-only handle."""
         if self._pid != os.getpid():
             raise JournalClosedError(self.store.location, f"process {self._pid} opened it before a fork")
@@ -204,10 +205,6 @@ class Handle:
             raise JournalClosedError(self.store.location, self.store.closed_reason)
         if is_write and not self.store.owner:
             raise JournalUsageError(self.store.location)
-
-    def check_writable(self) -> None:
-        """Act like `check`, and also raise `JournalUsageError` if the handle is read-only."""
-        self.check(True)
 
     def reusable(self, call: EffectCall) -> _store.Row | None:
         """Return an effect's state if it is settled and can be read without waiting."""
@@ -266,30 +263,26 @@ class Handle:
 
     def enqueue(self, connection: Any, entries: list[records.OutboxRow]) -> list[int]:
         """Insert entries into the outbox in the transaction of `connection`, and return their IDs."""
-        self._check_outbox(connection)
-        insert = import_postgres("outbox").insert
-        return [insert(self.store, connection, self._with_trace(entry)) for entry in entries]
+        rows = self._outbox_rows(connection, entries)
+        return [import_postgres("outbox").insert(self.store, connection, row) for row in rows]
 
     async def enqueue_async(self, connection: Any, entries: list[records.OutboxRow]) -> list[int]:
         """Act like `enqueue` on an asyncio connection."""
-        self._check_outbox(connection)
-        insert = import_postgres("outbox").insert_async
-        return [await insert(self.store, connection, self._with_trace(entry)) for entry in entries]
+        rows = self._outbox_rows(connection, entries)
+        return [await import_postgres("outbox").insert_async(self.store, connection, row) for row in rows]
 
-    def _with_trace(self, entry: records.OutboxRow) -> records.OutboxRow:
-        return msgspec.structs.replace(entry, trace=self.log.current_trace())
-
-    def _check_outbox(self, connection: Any) -> None:
+    def _outbox_rows(self, connection: Any, entries: list[records.OutboxRow]) -> list[records.OutboxRow]:
+        """Return the entries with the caller's trace. Raise `TypeError` if the journal has no outbox."""
         self.check()
         if not self.store.is_remote:
             raise TypeError(
                 f"journal {self.store.location!r} cannot join the transaction of this {type(connection).__name__}; "
                 "open it with the postgresql:// URL of that database, or append or submit without a connection"
             )
+        return [msgspec.structs.replace(entry, trace=self.log.current_trace()) for entry in entries]
 
     def stats(self) -> Stats:
         """Return the journal's counts and sizes. See `Journal.stats`."""
-        self.check()
         count = self.store.count
         map_bytes, used_bytes, file_bytes = self.store.sizes()
         return Stats(
@@ -312,16 +305,6 @@ class Handle:
             outbox_waiting=count(_store.OUTBOX),
             outbox_refused=count(_store.REFUSED),
         )
-
-    def backup(self, directory: str | os.PathLike[str]) -> Cursor:
-        """Copy the journal to a directory, and return the last position copied. See `Journal.backup`."""
-        self.check()
-        return Cursor(self.store.backup(check_directory(directory)))
-
-    def rewrite(self, maintenance: Callable[[], T]) -> T:
-        """Run `vacuum` or `rebuild` while commits wait."""
-        self.check_writable()
-        return self.group.run_exclusively(maintenance)
 
     def begin_close(self, *, is_blocking: bool) -> None:
         """Reject new effects. Raise `RuntimeError` if the caller would wait for itself."""

@@ -131,13 +131,12 @@ def enclosing_calls() -> list[InFlightCall]:
     return [] if scope is None else [call for call in scope.calls if not call.is_released]
 
 
-class SingleFlight:
+class SingleFlight(msgspec.Struct, eq=False):
     """The calls in flight on one handle."""
 
-    def __init__(self, location: str) -> None:
-        self.calls: dict[bytes, InFlightCall] = {}
-        self.is_closing = False
-        self._location = location
+    location: str
+    calls: dict[bytes, InFlightCall] = {}
+    is_closing: bool = False
 
     def acquire(self, own: InFlightCall) -> InFlightCall:
         """Try to lock the key of the call `own`. Return `own` on success, and otherwise the call that has the lock."""
@@ -150,7 +149,7 @@ class SingleFlight:
                 return holder
         if self.is_closing and not self.is_nested():
             own.release()
-            raise JournalClosedError(self._location)
+            raise JournalClosedError(self.location)
         return own
 
     def begin_close(self, *, is_blocking: bool) -> None:

@@ -43,7 +43,7 @@ class SyncDriver(Driver):
                         handle.log.committed(receipt, elapsed)
                     kind = type(request)
                     if kind is Write or kind is Decision:
-                        handle.check(True)
+                        handle.check(is_write=True)
                         handle.group.commit([write := Pending(request)])
                         answer, write.result = write.result, None
                         # Logging may be slow. Log an outcome later, so that a failure first halts other operations.
@@ -91,10 +91,9 @@ class SyncDriver(Driver):
             del original
 
     def _perform(self, request: Any) -> Any:
-        handle = self.handle
         match request:
             case requests.Read():
-                return handle.read(request.function, request.basis)
+                return self.handle.read(request.function, request.basis)
             case requests.Together():
                 return self._commit_together(request.writes)
             case requests.Block():
@@ -109,9 +108,9 @@ class SyncDriver(Driver):
                 time.sleep(self.pause_seconds(request))
             case requests.Spawn():
                 self.wakeup = self.wakeup or Wakeup()
-                call = ThreadCall(partial(SyncDriver(handle).run, request.steps), self.wakeup.set)
+                call = ThreadCall(partial(SyncDriver(self.handle).run, request.steps), self.wakeup.set)
                 self.spawned[call] = request.tag
-                handle.pool.start(call)
+                self.handle.pool.start(call)
             case requests.Join() if self.wakeup is not None:
                 while (done := next((call for call in self.spawned if call.is_done), None)) is None:
                     self.wakeup.wait()
@@ -122,7 +121,7 @@ class SyncDriver(Driver):
 
     def _commit_together(self, writes: list[Write | Decision]) -> list[Any]:
         handle = self.handle
-        handle.check(True)
+        handle.check(is_write=True)
         pendings = [Pending(write) for write in writes]
         handle.group.commit(pendings)
         for pending in pendings:

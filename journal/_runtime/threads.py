@@ -7,6 +7,7 @@ also has one bound for all calls, which deadlocks if they wait for each other. H
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import threading
 import weakref
@@ -14,6 +15,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Final
+
+import msgspec
 
 from journal._core.requests import CallbackExit
 
@@ -68,28 +71,29 @@ class LoopWakeup:
 
 def call_on_loop(loop: asyncio.AbstractEventLoop, function: Callable[..., Any], *arguments: Any) -> None:
     """Schedule a call from any thread, unless the loop is closed."""
-    try:  # noqa: SIM105 - suppress() is slow
+    with contextlib.suppress(RuntimeError):
         loop.call_soon_threadsafe(function, *arguments)
-    except RuntimeError:
-        pass
 
 
-class ThreadCall:
-    """A call for a pool thread. It runs at most once, in a copy of the current context."""
+class ThreadCall(msgspec.Struct, eq=False):
+    """A call for a pool thread. It runs at most once, in a copy of the current context.
 
-    def __init__(self, function: Callable[[], Any], on_done: Callable[[], None]) -> None:
-        self.on_done = on_done
-        self.is_done = False
-        self.value: Any = None
-        self.error: BaseException | None = None
-        self._function = function
-        self._context = contextvars.copy_context()
-        self.claim = threading.Lock()
+    Attributes:
+        claim: Taken by the thread that runs the call, or by a caller that wants to prevent that.
+    """
+
+    function: Callable[[], Any]
+    on_done: Callable[[], None] = lambda: None
+    context: contextvars.Context = msgspec.field(default_factory=contextvars.copy_context)
+    claim: threading.Lock = msgspec.field(default_factory=threading.Lock)
+    is_done: bool = False
+    value: Any = None
+    error: BaseException | None = None
 
     def run(self) -> None:
         """Call the function and store its outcome."""
         try:
-            self.value = self._context.run(self._function)
+            self.value = self.context.run(self.function)
         except GeneratorExit as error:
             self.error = CallbackExit(error)
         except BaseException as error:  # noqa: BLE001 - raised by result()
@@ -221,7 +225,7 @@ class DaemonExecutor(ThreadPoolExecutor):
             except BaseException as error:  # noqa: BLE001 - raised by the future
                 future.set_exception(error)
 
-        call = contextvars.Context().run(ThreadCall, run, lambda: None)
+        call = ThreadCall(run, context=contextvars.Context())
         future.add_done_callback(lambda _: self._pool.drop(call))
         try:
             self._pool.start(call)
@@ -242,10 +246,9 @@ def discard_result(call: ThreadCall) -> None:
     discard()
 
 
-class _Worker:
-    def __init__(self, call: ThreadCall) -> None:
-        self.call: ThreadCall | None = call
-        self.wakeup = Wakeup()
+class _Worker(msgspec.Struct, eq=False):
+    call: ThreadCall | None
+    wakeup: Wakeup = msgspec.field(default_factory=Wakeup)
 
     def work(self, idle: list[_Worker], pool: weakref.finalize[Any, Any]) -> None:
         while (call := self.call) is not None and call.claim.acquire(blocking=False):
@@ -265,8 +268,6 @@ class _Worker:
 
 
 def _dismiss(idle: list[_Worker]) -> None:
-    try:
+    with contextlib.suppress(IndexError):
         while True:
             idle.pop().wakeup.set()
-    except IndexError:
-        pass

@@ -12,7 +12,6 @@ import errno
 import os
 import struct
 import sys
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -21,12 +20,11 @@ from journal._support.files import mount_of
 
 if sys.platform == "win32":
     import msvcrt
+
+    SHARED, EXCLUSIVE, UNLOCKED = 1, 3, 0  # flags of LockFileEx, with LOCKFILE_FAIL_IMMEDIATELY
 else:
     import fcntl
 
-if sys.platform == "win32":
-    SHARED, EXCLUSIVE, UNLOCKED = 1, 3, 0  # flags of LockFileEx, with LOCKFILE_FAIL_IMMEDIATELY
-else:
     SHARED, EXCLUSIVE, UNLOCKED = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
 
 if sys.platform == "darwin":
@@ -113,9 +111,6 @@ class FileLock:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self.acquire: Callable[[], object]
-        self.release: Callable[[], object]
-        self.probe_first_byte: Callable[[], object]
         if sys.platform == "linux":
             # Every commit calls these, and partials are cheaper than methods.
             self.acquire = partial(fcntl.flock, descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -13,6 +13,7 @@ _REPORTED: Final = "_journal_reported"
 WRAPPER: Final = "_journal_wrapper"
 _UNSENT: Final = "_journal_unsent"
 _ESCAPED_AT: Final = "_journal_escaped_at"
+_AFTER_ACTION: Final = "_journal_after_action"
 
 
 def mark_misuse(error: E) -> E:
@@ -86,9 +87,6 @@ def is_nested(error: BaseException) -> bool:
     call.
     """
     return _ESCAPED_AT in vars(error)
-
-
-_AFTER_ACTION: Final = "_journal_after_action"
 
 
 def mark_after_action(error: BaseException) -> None:

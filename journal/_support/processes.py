@@ -18,9 +18,6 @@ from typing import Any, Final, NoReturn
 
 from journal._support import system
 
-if sys.platform == "darwin":
-    pass
-
 HAS_FORK: Final[bool] = sys.platform != "win32"
 
 
@@ -109,8 +106,8 @@ def process_scope() -> tuple[str, int]:
 
 # Commands
 
-POPEN_KILL_STATUS: Final[int] = 1 if sys.platform == "win32" else -9
-"""The status of a process after `Popen.kill`."""
+KILL_STATUS: Final[int] = 1 if sys.platform == "win32" else -9
+"""The status of a process after `Popen.kill` or `kill_group`."""
 
 
 def set_sigpipe(handler: Any) -> Any:
@@ -136,8 +133,6 @@ def exit_on_broken_pipe() -> None:
 
 # Process groups for journal.testing. Windows has none.
 
-GROUP_KILL_STATUS: Final = -9
-"""The status of a process after `kill_group`."""
 _DUMP_SECONDS: Final = 5.0
 _PR_SET_PDEATHSIG: Final = 1
 

@@ -93,14 +93,11 @@ def start_hiding() -> None:
     _secrets.set(set())
 
 
-@contextlib.contextmanager
-def hiding() -> Iterator[None]:
+def hiding() -> contextlib.AbstractContextManager[None]:
     """Keep the secrets that are passed to `hide` until the block ends, or until the enclosing block or job does."""
     if is_hiding():
-        yield
-        return
-    with setting(_secrets, set()):
-        yield
+        return contextlib.nullcontext()
+    return setting(_secrets, set())
 
 
 def is_hiding() -> bool:

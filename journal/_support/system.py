@@ -64,8 +64,7 @@ def errno_of(code: int) -> int:
 
 def read_proc(name: str) -> str:
     """Return the content of a file in /proc, or an empty string if it cannot be read."""
-    content = b""
     if HAS_PROC:
         with ignore_system_errors(), open(f"/proc/{name}", "rb") as file:
-            content = file.read()
-    return os.fsdecode(content)
+            return os.fsdecode(file.read())
+    return ""

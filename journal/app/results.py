@@ -70,7 +70,7 @@ class Waiters:
         with self._lock:
             self._polled[waiter] = row
         if not self._poller_lock.locked():
-            self._handle.pool.start(ThreadCall(self._run_poller, lambda: None))
+            self._handle.pool.start(ThreadCall(self._run_poller))
 
     def notify(self, job: tuple[str, str]) -> None:
         """Wake the waiters of a job."""

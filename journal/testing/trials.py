@@ -223,7 +223,7 @@ def _call(scenario: Scenario, path: str) -> str:
 
 def _describe_crash(result: ProcessResult, crash: Crash | None) -> str:
     """Describe the injected crash, or return an empty string if the process ended for another reason."""
-    if result.status != processes.GROUP_KILL_STATUS or result.timed_out:
+    if result.status != processes.KILL_STATUS or result.timed_out:
         return ""
     if isinstance(crash, RequestCrash) and len(keys := crash.provider.requested_keys()) >= crash.request:
         return f"request {keys[crash.request - 1]!r} {'delivered' if crash.is_done else 'in transit'}"

@@ -99,18 +99,15 @@ class Committed(msgspec.Struct, _Response, Generic[Operation], frozen=True, arra
             TypeError: A part is not a `str`, an `int` or a `UUID`.
         """
         key: tuple[Any, ...] = (self.stream, self.epoch, self.op_id)
-        if type(action) is str and (not subject or (len(subject) == 1 and type(subject[0]) in (str, int))):
-            return key + (action,) + subject  # noqa: RUF005 - faster than unpacking
-        parts: tuple[object, ...] = (action, *subject)
-        for part in parts:
-            if isinstance(part, (str, int)) and type(part) is not bool:
-                key += (part,)
-            elif isinstance(part, UUID):
-                key += (str(part),)
-            else:
+        for part in (action, *subject):
+            if type(part) is bool or not isinstance(part, (str, int, UUID)):
                 raise TypeError(
                     f"key part must be a str, an int or a UUID, not {type(part).__name__}; convert it to one"
                 )
+            if isinstance(part, UUID):
+                key += (str(part),)
+            else:
+                key += (part,)
         return key
 
 

@@ -197,7 +197,7 @@ class Dispatcher:
             self._endings.clear()
         session = self._opener.get()
         if state is None or (state.session, state.version) != (session, session.version):
-            session.handle.check_writable()
+            session.handle.check(is_write=True)
             state = self._state = WorkerState(self, session, self._slots, self._handlers)
         session.app.running_workers[self.id] = state.queue.handlers
         return state

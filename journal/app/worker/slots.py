@@ -134,7 +134,7 @@ class Slots:
         if not self._thread_request.acquire(blocking=False):
             return
         try:
-            session.handle.pool.start(ThreadCall(self._serve, lambda: None))
+            session.handle.pool.start(ThreadCall(self._serve))
         except RuntimeError as error:  # There are too many threads. The claims are released later.
             self._thread_request.release()
             self._ended.extend([Ended(task, None, error) for task in self._waiting_tasks()])

@@ -110,7 +110,7 @@ class Trial:
             if self._stopped:
                 process.kill()
             self._feed(process, kill)
-        if self._stopped or process.returncode != (processes.POPEN_KILL_STATUS if kill else 0):
+        if self._stopped or process.returncode != (processes.KILL_STATUS if kill else 0):
             last_line = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
             raise ServiceError(f"service {self.service!r} exited with status {process.returncode}: {last_line}")
 
