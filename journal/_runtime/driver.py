@@ -6,15 +6,16 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from journal._core.requests import Acquire, Callback, DeadlineError, Log, Pause, Reconcile, Run
+from journal._core.requests import Acquire, Callback, DeadlineError, Log, Pause, Reconcile, Run, Together
 from journal._runtime.attempts import Signal
 from journal._runtime.handle import Handle
 from journal._runtime.logs import milliseconds
 from journal._runtime.singleflight import CallScope, InFlightCall, RunningAttempt, current_scope
+from journal._store import Pending, Receipt
 
 _FIRST_PAUSE_SECONDS: Final = 0.0002
 """About the duration of a commit on a fast disk."""
@@ -63,6 +64,19 @@ class Driver(msgspec.Struct, eq=False):
         if attempt is None and len(calls) > len(self.leases):
             attempt = outer.attempt
         return CallScope(calls, attempt)
+
+    def commit_together(self, request: Together) -> list[Any]:
+        """Commit several writes at once in this thread, and return the result of each."""
+        handle = self.handle
+        handle.check(is_write=True)
+        pendings = [Pending(write) for write in request.writes]
+        handle.group.commit(pendings)
+        for pending in pendings:
+            if isinstance(pending.result, Receipt):
+                handle.log.committed(pending.result, None)
+            elif isinstance(pending.result, BaseException):
+                handle.log.failed(pending.result)
+        return [pending.result for pending in pendings]
 
     def log(self, request: Log) -> None:
         """Log an event."""

@@ -95,7 +95,7 @@ class SyncDriver(Driver):
             case requests.Read():
                 return self.handle.read(request.function, request.basis)
             case requests.Together():
-                return self._commit_together(request.writes)
+                return self.commit_together(request)
             case requests.Block():
                 self._block(request)
             case requests.Log():
@@ -118,18 +118,6 @@ class SyncDriver(Driver):
             case _:
                 raise AssertionError(f"unexpected request {type(request).__name__}")
         return None
-
-    def _commit_together(self, writes: list[Write | Decision]) -> list[Any]:
-        handle = self.handle
-        handle.check(is_write=True)
-        pendings = [Pending(write) for write in writes]
-        handle.group.commit(pendings)
-        for pending in pendings:
-            if isinstance(pending.result, Receipt):
-                handle.log.committed(pending.result, None)
-            elif isinstance(pending.result, BaseException):
-                handle.log.failed(pending.result)
-        return [pending.result for pending in pendings]
 
     def _block(self, request: requests.Block) -> None:
         sleeper, wakeup = request.sleeper, Wakeup()

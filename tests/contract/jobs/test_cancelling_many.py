@@ -1,5 +1,6 @@
 """Cancelling many jobs starts none of them, whatever happens between two commits."""
 
+import asyncio
 import contextlib
 import threading
 from collections.abc import Callable
@@ -76,6 +77,13 @@ def cancel_and_die(root: Any, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def statuses(app: App) -> set[str]:
     return {job.status for job in app.jobs()}
+
+
+def test_cancel_async_cancels_children(site: Site) -> None:
+    root = tree(site, line(site), 2)
+
+    assert asyncio.run(root.cancel_async(children=True))
+    assert statuses(site.app) == {"cancelled"}
 
 
 @pytest.mark.parametrize("depth", [1, 2])
