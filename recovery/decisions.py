@@ -51,8 +51,6 @@ class Case(NamedTuple):
     why: str
 
 
-PHASES: Final = ("none", "in_flight", "open", "failed", "accepted", "uncertain")
-
 CASES: Final = (
     Case("none", None, False, Verdict.START, "it was never started"),
     Case("none", None, True, Verdict.PROBE, "it may have run after the backup"),

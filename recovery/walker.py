@@ -94,7 +94,6 @@ class Walker(abc.ABC):
         self._is_concurrent = concurrency > 1
         self._intents = intents
         self._policies = policies
-        self._always_retries = policies["on_unresolved"] == "retry"
         self._progress = progress
         self._plans_ahead = False  # There are no keys to look up ahead until `intents` returns a sequence.
         self._unplanned: list[Any] = []
@@ -102,7 +101,6 @@ class Walker(abc.ABC):
 
     def walk(self) -> Steps[Settled]:
         """Settle operations until the end or the first stop."""
-        yield from self.begin()
         window, planned = self.window, self._planned
         position = window.cursor
         try:
@@ -124,8 +122,7 @@ class Walker(abc.ABC):
                         yield from self.spawn(self._run(operation), operation)
                         continue
                     yield from self._run(operation)
-                window.end(position, operation.outcomes, operation.is_settled)
-                yield from self._report(position)
+                yield from self._end(operation)
             while window.running:
                 yield from self._join_one()
         except BaseException as interrupt:
@@ -137,18 +134,18 @@ class Walker(abc.ABC):
         settled = window.result()
         if self._progress is not None:
             yield from self.report(self._progress, is_last=True)
-        yield from self.finish(settled)
         return settled
 
     def _join_one(self) -> Steps[None]:
         operation, error = yield from self.join()
-        position = operation.committed.position
         if error is not None:
-            self.window.halt(position, error)
-        self.window.end(position, operation.outcomes, operation.is_settled)
-        yield from self._report(position)
+            self.window.halt(operation.committed.position, error)
+        yield from self._end(operation)
 
-    def _report(self, position: int) -> Steps[None]:
+    def _end(self, operation: Operation) -> Steps[None]:
+        """Count an operation that has ended, and report the cursor if that has advanced."""
+        position = operation.committed.position
+        self.window.end(position, operation.outcomes, operation.is_settled)
         if self._progress is not None and self.window.cursor >= position:
             try:
                 yield from self.report(self._progress, is_last=False)
@@ -249,7 +246,7 @@ class Walker(abc.ABC):
                 continue
             self.check_halted(operation.committed.position)
             status = following = None
-            if self._always_retries and not is_lazy:
+            if self._policies["on_unresolved"] == "retry" and not is_lazy:
                 following = yield from self._next_to_start(effects, index)
             else:
                 status = yield from self.look_up(effect)
@@ -265,10 +262,7 @@ class Walker(abc.ABC):
                         return None
                     status = None
             if status is None:
-                try:
-                    status = self.status_of(effect, (yield from self.settle(effect, following)))
-                except Exception as error:  # noqa: BLE001 - raised again unless it is a reason to stop
-                    status = yield from self.status_of_error(effect, error)
+                status = yield from self.settle(effect, following)
 
             if status.name in _SUCCESSES:
                 operation.outcomes.append(status.name)
@@ -306,10 +300,9 @@ class Walker(abc.ABC):
 
         Its intent can be committed together with the outcome of the current effect, which saves a commit.
         """
-        while start < len(effects):
-            if not effects[start].is_accepted:
-                return effects[start]
-            start += 1
+        for index in range(start, len(effects)):
+            if not effects[index].is_accepted:
+                return effects[index]
         if self._is_concurrent:
             return None
         if not self._planned:
@@ -339,14 +332,6 @@ class Walker(abc.ABC):
             raise HaltedError
 
     @abc.abstractmethod
-    def begin(self) -> Steps[None]:
-        """Validate the cursor, and fix the position at which this recovery ends."""
-
-    @abc.abstractmethod
-    def finish(self, settled: Settled) -> Steps[None]:
-        """Log the result."""
-
-    @abc.abstractmethod
     def read_page(self) -> Steps[list[Any]]:
         """Return the next operations, or `[]` at the end. If a read fails, all later calls raise the same error."""
 
@@ -363,16 +348,11 @@ class Walker(abc.ABC):
         """Return an effect's current status: "new", "unfinished", "reused" or "uncertain"."""
 
     @abc.abstractmethod
-    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Any]:
-        """Reuse, run or reconcile `effect`. A successful run's commit may include the intent of `following`."""
+    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Status]:
+        """Reuse, run or reconcile `effect`. A successful run's commit may include the intent of `following`.
 
-    @abc.abstractmethod
-    def status_of(self, effect: PlannedEffect, state: Any) -> Status:
-        """Return the `Status` for the `state` that `settle` returned."""
-
-    @abc.abstractmethod
-    def status_of_error(self, effect: PlannedEffect, error: Exception) -> Steps[Status]:
-        """Return the `Status` for an exception from `settle`. Re-raise errors that are not specific to the effect."""
+        Only errors that are not specific to the effect are raised.
+        """
 
     @abc.abstractmethod
     def withdraw(self, effects: list[PlannedEffect]) -> Steps[None]:

@@ -19,7 +19,13 @@ from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
 from journal._core.log.streams import check_cursor
-from journal._core.validation import check_choice, check_function, check_int, check_stream, is_coroutine_function
+from journal._core.validation import (
+    check_choice,
+    check_function,
+    check_int,
+    check_optional_stream,
+    is_coroutine_function,
+)
 from journal._format import records
 from journal.values import Committed, Cursor
 from recovery import Intent, Settled
@@ -54,7 +60,7 @@ def recover(
     """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
     cursor = check_int(from_cursor, "from_cursor")
     check_int(concurrency, "concurrency", 1)
-    stream = None if stream is None else check_stream(stream)
+    stream = check_optional_stream(stream)
     check_function(intents, "intents", ("committed",), ctx.is_async, may_yield=True)
     policies = {"on_unresolved": on_unresolved, "on_uncertain": on_uncertain}
     for name, policy in policies.items():
@@ -66,13 +72,8 @@ def recover(
     if progress is not None:
         check_function(progress, "progress", ("cursor", "head"), ctx.is_async)
     pages = reading.operation_pages(ctx.store, hooks.schema, stream, cursor, limit)
-    walk = _Recovery(ctx, pages, stream, on_orphaned == "stop", cursor, concurrency, intents, policies, progress).walk()
-    return _drain_first(ctx, hooks, walk) if ctx.drains_outbox else walk
-
-
-def _drain_first(ctx: requests.Context, hooks: Hooks, walk: requests.Steps[Settled]) -> requests.Steps[Settled]:
-    yield from outbox.drain(ctx, hooks)
-    return (yield from walk)
+    walker = _Recovery(ctx, pages, stream, on_orphaned == "stop", cursor, concurrency, intents, policies, progress)
+    return walker.run(hooks)
 
 
 class _Recovery(Walker):
@@ -95,16 +96,18 @@ class _Recovery(Walker):
         self._unfinished: dict[Any, list[bytes]] | None = None
         self._passed: set[bytes] = set()
 
-    def begin(self) -> requests.Steps[None]:
+    def run(self, hooks: Hooks) -> requests.Steps[Settled]:
+        """Drain the outbox, walk the operations that the log then has, and log the result."""
+        yield from outbox.drain(self._ctx, hooks)
         self._head = yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor))
-
-    def finish(self, settled: Settled) -> requests.Steps[None]:
+        settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
             fields |= {name: getattr(stop, name) for name in ("position", "stream", "op_id", "key", "reason")}
             yield requests.Log("warning", "recovery_stopped", fields)
         else:
             yield requests.Log("info", "recovery_settled", fields)
+        return settled
 
     def read_page(self) -> requests.Steps[list[Committed]]:
         if self._read_error is not None:
@@ -126,11 +129,10 @@ class _Recovery(Walker):
     def prefetch(self, operations: list[Operation]) -> requests.Steps[None]:
         if self._unfinished is None:
             self._unfinished = yield requests.Read(self._read_unfinished, is_long=True)
-        if unfinished := self._unfinished:
-            for operation in operations:
-                committed = operation.committed
-                identity = (committed.stream, committed.epoch, committed.op_id)
-                operation.unfinished = unfinished.get(committed.position, []) + unfinished.get(identity, [])
+        for operation in operations:
+            committed = operation.committed
+            identity = (committed.stream, committed.epoch, committed.op_id)
+            operation.unfinished = self._unfinished.get(committed.position, []) + self._unfinished.get(identity, [])
 
         effects = [effect for operation in operations for effect in operation.effects]
         if not effects:
@@ -138,11 +140,10 @@ class _Recovery(Walker):
         with contextlib.suppress(errors.CorruptRecordError):  # The affected effect raises it again in its turn.
             rows = yield requests.Read(methodcaller("get", [effect.call.row_key for effect in effects]), is_long=True)
             for effect, row in zip(effects, rows, strict=True):
-                if row is not None:
-                    if row.record.phase is records.ACCEPTED and not effect.call.mismatch(row.record):
-                        effect.is_accepted = True
-                    else:
-                        effect.call.hint = row
+                if row and row.record.phase is records.ACCEPTED and not effect.call.mismatch(row.record):
+                    effect.is_accepted = True
+                else:
+                    effect.call.hint = row
 
     def _read_unfinished(self, reader: _store.Reader) -> dict[Any, list[bytes]]:
         """Return the encoded keys of the effects that `on_unresolved` passed or that may be orphaned, by operation.
@@ -175,26 +176,23 @@ class _Recovery(Walker):
             return Status("unfinished", record)
         return Status("reused") if state.record.phase is records.ACCEPTED else _uncertain(call, state)
 
-    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> requests.Steps[_store.Row]:
+    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> requests.Steps[Status]:
         call: EffectCall = effect.call
         call.following, call.check_halted = following.call if following else None, self.check_halted
-        return call.settle()
-
-    def status_of(self, effect: PlannedEffect, state: _store.Row) -> Status:
-        call: EffectCall = effect.call
-        call.following = None
-        return _uncertain(call, state) if state.record.phase is records.UNCERTAIN else Status(call.how)
-
-    def status_of_error(self, effect: PlannedEffect, error: Exception) -> requests.Steps[Status]:
-        if isinstance(error, requests.CallbackError):
-            return Status("failed", error=error.error)
-        if isinstance(error, errors.EffectPrunedError):
-            return Status("reused") if (yield from _matches_tombstone(effect.call)) else Status("conflict", error=error)
-        if type(error) in _STOP_REASONS:
+        try:
+            state = yield from call.settle()
+            call.following = None
+            return _uncertain(call, state) if state.record.phase is records.UNCERTAIN else Status(call.how)
+        except requests.CallbackError as wrapper:
+            return Status("failed", error=wrapper.error)
+        except errors.EffectPrunedError as error:
+            return Status("reused") if (yield from _matches_tombstone(call)) else Status("conflict", error=error)
+        except errors.JournalError as error:
+            if type(error) not in _STOP_REASONS:
+                raise
             if isinstance(error.__cause__, errors.JournalUnavailableError):
                 raise error.__cause__ from None
             return Status(_STOP_REASONS[type(error)], error=error)
-        raise error
 
     def withdraw(self, effects: list[PlannedEffect]) -> requests.Steps[None]:
         for effect in effects:
@@ -238,22 +236,19 @@ class _Recovery(Walker):
         return (yield requests.Callback(function, arguments))
 
     def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> requests.Steps[None]:
-        is_async = self._ctx.is_async
-        is_plain = not is_coroutine_function(function)
         while len(results) < len(items):
-            if is_plain:
-                result = yield requests.Callback(_call_until_awaitable, (function, items, results, is_async))
-            else:
+            if is_coroutine_function(function):
                 result = yield requests.Callback(function, (items[len(results)],))
+            else:
+                result = yield requests.Callback(_call_until_awaitable, (function, items, results, self._ctx.is_async))
             results.append(result)
 
     def report(self, progress: Callable[..., Any], *, is_last: bool) -> requests.Steps[None]:
         now = self._ctx.monotonic()
         if is_last or now - self._reported_at >= _PROGRESS_SECONDS:
             self._reported_at = now
-            cursor = Cursor(self.window.cursor)
             head = yield requests.Read(reading.head)
-            yield requests.Callback(progress, (cursor, head))
+            yield requests.Callback(progress, (Cursor(self.window.cursor), head))
 
     def spawn(self, steps: requests.Steps[None], operation: Operation) -> requests.Steps[None]:
         yield requests.Spawn(steps, operation)
@@ -282,7 +277,7 @@ def _passed_key(position: int, encoded_key: bytes) -> bytes:
 def _matches_tombstone(call: EffectCall) -> requests.Steps[bool]:
     """Return whether the call's key belongs to a pruned effect that had the same guarantee as the call."""
     _, tombstone, _ = yield requests.Read(methodcaller("get", ledger.row_keys(call.encoded_key)))
-    return tombstone is not None and tombstones.key_of(tombstone).guarantee is call.guarantee
+    return tombstone is not None and tombstones.find(tombstone).guarantee is call.guarantee
 
 
 def _uncertain(call: EffectCall, state: _store.Row) -> Status:

@@ -62,31 +62,27 @@ def operation_of(row: Row[Any]) -> Row[OperationRecord]:
     return Row(row.key, expired.position, operation)
 
 
-def key_of(row: Row[Any]) -> ExpiredKey | PrunedRecord:
-    """Act like `find`, but also accept the row of a key that was pruned."""
-    return row.record if isinstance(row.record, PrunedRecord) else find(row)
-
-
 def find(row: Row[Any]) -> Any:
-    """Return the tombstone of a row that points to a `TombstoneRecord`."""
+    """Return the tombstone of a row: an item of its `TombstoneRecord`, or the `PrunedRecord` of a pruned key."""
+    if isinstance(row.record, PrunedRecord):
+        return row.record
     return next(each for each in row.record.tombstones if tombstone_key(each) == row.key)
 
 
 def accepted_event(tombstone: ExpiredKey | PrunedRecord, encoded_key: bytes) -> EffectEntry:
     """Return an event that can take the place of an effect's tombstone. Its result is `None`, or counts as erased."""
     guarantee: Any = tombstone.guarantee
-    event = EffectEntry(ACCEPTED, encoded_key, 0, 0, 0, tombstone.attempts, guarantee, 0, via=VIA_RESOLVE, proof=ERASED)
-    event = replace(event, reason="its record had been deleted")
-    if isinstance(tombstone, PrunedRecord):
-        return replace(event, at=tombstone.at, first_at=tombstone.at)
-    if tombstone.is_none:
-        event = replace(event, proof=NONE, request=tombstone.request)
-    return replace(event, at=tombstone.finished_at, first_at=tombstone.finished_at)
+    at = tombstone.at if isinstance(tombstone, PrunedRecord) else tombstone.finished_at
+    event = EffectEntry(ACCEPTED, encoded_key, at, 0, at, tombstone.attempts, guarantee, 0, via=VIA_RESOLVE)
+    event = replace(event, proof=ERASED, reason="its record had been deleted")
+    if isinstance(tombstone, ExpiredKey) and tombstone.is_none:
+        return replace(event, proof=NONE, request=tombstone.request)
+    return event
 
 
 def remove_key(row: Row[Any], at: int) -> Write:
     """Return the write that removes the tombstone of a row, and keeps the others of its record."""
-    removed = key_of(row)
+    removed = find(row)
     others = [each for each in getattr(row.record, "tombstones", ()) if each is not removed]
     rows = [(key, None) for key in index_keys(row.record)]
     return Write(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import math
+import sys
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
@@ -22,6 +23,11 @@ _AWAIT_ADVICE: Final = "await it in an async def, also in any decorator (a Journ
 def check_stream(stream: Any) -> str:
     """Return a valid stream name."""
     return check_name(stream, "stream", STREAM_BYTES_MAX)
+
+
+def check_optional_stream(stream: Any) -> str | None:
+    """Return a valid stream name, or `None`, which stands for all streams."""
+    return None if stream is None else check_stream(stream)
 
 
 def check_reason(reason: Any) -> str:
@@ -48,9 +54,9 @@ def check_int64(value: Any, name: str, minimum: int) -> int:
     return int(value)
 
 
-def check_limit(limit: Any) -> float:
-    """Return a valid `limit`, or infinity for `None`."""
-    return math.inf if limit is None else check_int(limit, "limit", 1)
+def check_limit(limit: Any) -> int:
+    """Return a valid `limit` that `islice` accepts. For `None`, it is too high to be reached."""
+    return sys.maxsize if limit is None else min(check_int(limit, "limit", 1), sys.maxsize)
 
 
 def check_time(value: Any, name: str) -> int:

@@ -199,8 +199,11 @@ class Handle:
         """Reject a call in a forked child, inside a hook or after `close`, and a write through a read-only handle."""
         if self._pid != os.getpid():
             raise JournalClosedError(self.store.location, f"process {self._pid} opened it before a fork")
-        if hooks.inside.get() is not None:
-            hooks.reject_calls()
+        if hooks.is_inside.get():
+            raise RuntimeError(
+                "a reducer, validate, authorize or upcast function may not call a journal, because that could "
+                "deadlock; use only the function's arguments"
+            )
         if self.store.closed_reason is not None and not may_be_closed:
             raise JournalClosedError(self.store.location, self.store.closed_reason)
         if is_write and not self.store.owner:

@@ -7,7 +7,6 @@ import pytest
 from journal._core.effects.ledger import InvalidTransitionError, check_transition
 from journal._format.records import Guarantee, Phase, Via
 from recovery import NEGATIVE_ANSWERS, decide
-from recovery.decisions import PHASES
 
 VERDICTS = {
     # At most once, the same in an unconfirmed restore, repeatable, the same in an unconfirmed restore.
@@ -32,7 +31,7 @@ TRANSITIONS = {
 }
 
 
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", VERDICTS)
 def test_each_combination_has_exactly_one_verdict(phase: str) -> None:
     assert [decide(phase, *flags) for flags in itertools.product([False, True], repeat=2)] == VERDICTS[phase].split()
 

@@ -80,7 +80,7 @@ def _after_pruning(reader: _store.Reader, ending: EffectEntry) -> _store.Write |
     (row,) = reader.get(row_keys(ending.key)[1:2])
     if row is None or ending.phase is not ACCEPTED or ending.guarantee is not AT_MOST_ONCE:
         return None
-    tombstone = tombstones.key_of(row)
+    tombstone = tombstones.find(row)
     if tombstone.attempts in (0, ending.attempts):
         return None
     write = tombstones.remove_key(row, ending.at)

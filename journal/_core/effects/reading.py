@@ -6,8 +6,9 @@ commit between any two reads.
 
 from __future__ import annotations
 
-import math
+import sys
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
@@ -88,21 +89,16 @@ def effect_pages(
 def unfinished_pages(reader: _store.Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
     """Iterate over open and failed effects."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
-    return _record_pages(pages, None, math.inf)
+    return _record_pages(pages, None, sys.maxsize)
 
 
 def _record_pages(
-    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: float
+    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: int
 ) -> Iterator[list[EffectRecord]]:
     while left and (rows := next(pages, None)) is not None:
-        records: list[EffectRecord] = []
-        for row in rows:
-            found = checked_record(row)
-            if found is not None and phase in (None, found.phase):
-                records.append(found)
-                if not (left := left - 1):
-                    break
-        if records:
+        found = (each for each in map(checked_record, rows) if each and phase in (None, each.phase))
+        if records := list(islice(found, left)):
+            left -= len(records)
             yield records
 
 

@@ -8,7 +8,7 @@ from journal import _store
 from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
 from journal._core.requests import Context, Steps
-from journal._core.validation import check_int, check_stream
+from journal._core.validation import check_int, check_optional_stream
 from journal._format.records import CursorRow
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Cursor, SavedCursor
@@ -17,7 +17,7 @@ from journal.values import Cursor, SavedCursor
 def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None]:
     """Save a named cursor. Raise if it is outside the log, or if an operation after it was compacted."""
     key = cursor_key(name)
-    row = CursorRow(check_int(cursor, "cursor"), None if stream is None else check_stream(stream), ctx.now())
+    row = CursorRow(check_int(cursor, "cursor"), check_optional_stream(stream), ctx.now())
 
     def decide(reader: _store.Reader, _: object) -> _store.Write:
         check_cursor(reader, row.stream, row.cursor)

@@ -193,28 +193,11 @@ def _check_upcasts(upcast: Any) -> dict[str | int, Callable[[Any], Any]]:
     return {tag: partial(as_hook, function) for tag, function in upcast.items()}
 
 
-class _HookCall:
-    is_running = True  # a task or thread that a hook starts inherits the context and can outlive the hook
-
-
-inside: Final[ContextVar[_HookCall | None]] = ContextVar("journal_hook", default=None)
+is_inside: Final = ContextVar("journal_hook", default=False)
 
 
 def as_hook(function: Callable[..., T], *arguments: Any) -> T:
     """Return `function(*arguments)`. While it runs, calls of any journal raise, because they could deadlock."""
-    call, context = _HookCall(), copy_context()  # with a copy, an interrupt cannot leave the variable set
-    context.run(inside.set, call)
-    try:
-        return context.run(function, *arguments)
-    finally:
-        call.is_running = False
-
-
-def reject_calls() -> None:
-    """Raise `RuntimeError` if the caller is a hook."""
-    call = inside.get()
-    if call is not None and call.is_running:
-        raise RuntimeError(
-            "a reducer, validate, authorize or upcast function may not call a journal, because that could deadlock; "
-            "use only the function's arguments"
-        )
+    context = copy_context()  # with a copy, an interrupt cannot leave the variable set
+    context.run(is_inside.set, True)
+    return context.run(function, *arguments)

@@ -18,7 +18,7 @@ from journal._core.log import outbox, streams as log_streams
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
-from journal._core.validation import check_int, check_limit, check_stream
+from journal._core.validation import check_int, check_limit, check_optional_stream, check_stream
 from journal._format.records import PrunedRecord, is_erased
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
@@ -69,7 +69,7 @@ def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int) 
 
 
 def _first_page(schema: Schema, stream: str | None, after: int, reader: _store.Reader) -> list[Committed]:
-    return next(_operation_pages(reader, schema, stream, after, math.inf), [])
+    return next(_operation_pages(reader, schema, stream, after, _store.PAGE_RECORDS), [])
 
 
 def streams(reader: _store.Reader) -> list[str]:
@@ -99,16 +99,12 @@ def epoch(reader: _store.Reader, stream: Any) -> int:
 
 def floor(reader: _store.Reader, stream: Any) -> Cursor:
     """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
-    if stream is not None:
-        stream = check_stream(stream)
-    return Cursor(log_streams.read_floor(reader, stream))
+    return Cursor(log_streams.read_floor(reader, check_optional_stream(stream)))
 
 
 def check_range(stream: Any, after: Any) -> tuple[str | None, int]:
     """Return the valid `stream` and `after` arguments of `read` or `follow`."""
-    if stream is not None:
-        stream = check_stream(stream)
-    return stream, check_int(after, "cursor")
+    return check_optional_stream(stream), check_int(after, "cursor")
 
 
 def operation_pages(
@@ -120,12 +116,12 @@ def operation_pages(
 
 
 def _operation_pages(
-    reader: _store.Reader, schema: Schema, stream: str | None, after: int, left: float
+    reader: _store.Reader, schema: Schema, stream: str | None, after: int, left: int
 ) -> Iterator[list[Committed]]:
     start = 0 if stream is None else log_streams.read_epoch(reader, stream).start
     is_last = False
     while left and not is_last:
-        page = reader.read_operations(stream, max(after, start), int(min(left, _store.PAGE_RECORDS)))
+        page = reader.read_operations(stream, max(after, start), min(left, _store.PAGE_RECORDS))
         # Epochs are read after the page, so they account for every payload that the page lacks.
         found, failure = schema.decode_page(page.operations), None
         if not found or not _are_current(reader, found):
@@ -145,12 +141,10 @@ def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str
 
 
 def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
-    """Return whether no operation of a page is affected by a reset or a compaction."""
+    """Return whether no operation of a page is affected by a reset, a compaction or an erasure."""
     epochs = _read_epochs(reader, operations)
-    if any(map(attrgetter("repeated"), operations)):
-        return False
     bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
-    return all(operation.position > bounds[operation.stream] for operation in operations)
+    return all(each.position > bounds[each.stream] and not each.repeated for each in operations)
 
 
 def _decode_each(

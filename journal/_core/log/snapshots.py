@@ -23,7 +23,7 @@ from journal._core.validation import check_stream
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode
 from journal.errors import CorruptRecordError, InvalidOperationError
-from journal.values import Cursor, Envelope, Finding, Loaded
+from journal.values import Committed, Cursor, Envelope, Finding, Loaded
 
 
 class StaleStateError(Exception):
@@ -156,13 +156,10 @@ class Projector:
 
     def apply_new(self, state: State, records: list[OperationRecord]) -> State:
         """Validate, authorize and apply uncommitted operations. The position of the result is 0."""
-        hooks, json = self._hooks, state.json
+        json = state.json
         for sequence, record in enumerate(records, state.sequence + 1):
-            hooks.check(self._stream, record.op_id, record.actor, record.payload, json)
-            operation = hooks.schema.decode(record.payload)
-            if self._reducer.envelope:
-                operation = Envelope(operation, sequence, record.op_id, record.actor, record.at)
-            json = hooks.reduce((self._stream, record.op_id, None), "apply", hooks.state_codec.load(json), operation)
+            self._hooks.check(self._stream, record.op_id, record.actor, record.payload, json)
+            json = self._apply(json, self._hooks.schema.decode(record.payload), record, sequence, None)
         return replace(state, sequence=state.sequence + len(records), position=0, json=json)
 
     def snapshot_if_due(self, reader: Reader, epoch: Epoch, state: State) -> tuple[State, list[tuple[bytes, bytes]]]:
@@ -222,19 +219,23 @@ class Projector:
         raise CorruptRecordError(None, reason, stream=self._stream, advice=advice)
 
     def _fold(self, state: State, operations: list[bytes]) -> State:
-        hooks = self._hooks
         for envelope in map(decode_envelope, operations):
             sequence, position = state.sequence + 1, envelope.position
             if envelope.repeated or (envelope.epoch, envelope.sequence) != (state.epoch, sequence):
                 raise CorruptRecordError(position, f"operation {sequence} is missing", stream=self._stream)
-            operation = hooks.schema.decode_operation(envelope).operation
-            if self._reducer.envelope:
-                operation = Envelope(operation, sequence, envelope.op_id, envelope.actor, envelope.at)
-            json = hooks.reduce(
-                (self._stream, envelope.op_id, position), "apply", hooks.state_codec.load(state.json), operation
-            )
+            operation = self._hooks.schema.decode_operation(envelope).operation
+            json = self._apply(state.json, operation, envelope, sequence, position)
             state = State(state.epoch, sequence, position, json, state.snapshot_due)
         return state
+
+    def _apply(
+        self, json: bytes, operation: Any, source: OperationRecord | Committed, sequence: int, position: int | None
+    ) -> bytes:
+        """Return the state after one more operation. `position` is `None` if that is not committed yet."""
+        if self._reducer.envelope:
+            operation = Envelope(operation, sequence, source.op_id, source.actor, source.at)
+        state = self._hooks.state_codec.load(json)
+        return self._hooks.reduce((self._stream, source.op_id, position), "apply", state, operation)
 
     def _check_sequence(self, state: State, sequence: int) -> None:
         if state.sequence != sequence:

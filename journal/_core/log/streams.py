@@ -8,8 +8,8 @@ import msgspec
 
 from journal._core.validation import check_int
 from journal._format.records import CompactionRecord, ResetRecord
-from journal._store import EPOCHS, STREAMS, Reader, Row, scan_all
-from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError
+from journal._store import EPOCHS, STREAMS, Reader, Row, checked, scan_all
+from journal.errors import CompactedCursorError, InvalidCursorError
 
 
 class Epoch(msgspec.Struct, frozen=True, gc=False):
@@ -37,8 +37,6 @@ def epoch_of(row: Row[CompactionRecord | ResetRecord] | None) -> Epoch:
     """Return the epoch that a stream's `EPOCHS` row describes, or `FIRST_EPOCH` if there is no row."""
     if row is None:
         return FIRST_EPOCH
-    if row.problem is not None:
-        raise CorruptRecordError(row.position or None, row.problem)
     record = row.record
     if isinstance(record, ResetRecord):
         return Epoch(record.epoch, row.position, row.position)
@@ -71,7 +69,7 @@ def read_floor(reader: Reader, stream: str | None) -> int:
 def _read_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
     """Read the epoch of one stream, or those of all streams that were reset or compacted."""
     if stream is None:
-        return [epoch_of(row) for row in scan_all(reader, EPOCHS)]
+        return [epoch_of(row) for row in checked(scan_all(reader, EPOCHS))]
     return [read_epoch(reader, stream)]
 
 

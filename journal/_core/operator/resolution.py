@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from operator import methodcaller
 from typing import Any, Final
@@ -56,25 +55,25 @@ def resolve(
     ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: Any, *, resend: bool = False
 ) -> Steps[None]:
     """Record an operator's decision about an effect's outcome. See `Journal.resolve`."""
-    plan = _planner(ctx, key, outcome, expected_position, check_reason(reason), resend=resend)
+    reason = check_reason(reason)
     if not ctx.store.owner:
         raise JournalUsageError(ctx.store.location)
     while True:
-        decision = yield from plan()
+        decision = yield from _plan(ctx, key, outcome, expected_position, reason, resend=resend)
         if isinstance((yield decision), Receipt):
             return
 
 
 def check_resolve(ctx: Context, key: Any, outcome: Any, expected_position: Any, *, resend: bool) -> Steps[None]:
     """Raise the error that `resolve` would raise now, and write nothing."""
-    decision = yield from _planner(ctx, key, outcome, expected_position, "", resend=resend)()
+    decision = yield from _plan(ctx, key, outcome, expected_position, "", resend=resend)
     yield Read(lambda reader: decision.decide(reader, {}))
 
 
-def _planner(
+def _plan(
     ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool
-) -> Callable[[], Steps[Decision]]:
-    """Check the arguments of `resolve`, and return the function that applies its rule to the effect's current state."""
+) -> Steps[Decision]:
+    """Check the arguments of `resolve`, and return its decision for the effect's current state."""
     check_bool(resend, "resend")
     encoded_key = encode_key(key)
     check_int(expected_position, "expected_position")
@@ -82,28 +81,25 @@ def _planner(
     if resend and phase is not FAILED:
         raise ValueError(f"resend requires the outcome NotPerformed, not {type(outcome).__name__}")
 
-    def plan() -> Steps[Decision]:
-        state = yield Read(partial(read_state, encoded_key=encoded_key))
-        record = record_of(state)
-        if record is None:
-            raise EffectConflictError(key, "it has no record to resolve; check the key")
-        if record.position != expected_position:
-            problem = f"it has changed (now at position {record.position}, expected {expected_position}); read it again"
-            raise EffectConflictError(key, problem, record)
-        if record.phase == "accepted" and phase is not ACCEPTED:
-            raise EffectConflictError(key, _IS_ACCEPTED, record)
-        if phase is FAILED:
-            yield from _reject_in_flight(ctx, key, state)
-            yield from _reject_unended_attempt(ctx, key, state)
-        entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
-        decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
-        if phase is FAILED:
-            return Decision(partial(_unless_succeeded, key, state, decision))
-        if record.phase == "accepted":
-            return Decision(partial(_if_correctable, key, state, decision))
-        return decision
-
-    return plan
+    state = yield Read(partial(read_state, encoded_key=encoded_key))
+    record = record_of(state)
+    if record is None:
+        raise EffectConflictError(key, "it has no record to resolve; check the key")
+    if record.position != expected_position:
+        problem = f"it has changed (now at position {record.position}, expected {expected_position}); read it again"
+        raise EffectConflictError(key, problem, record)
+    if record.phase == "accepted" and phase is not ACCEPTED:
+        raise EffectConflictError(key, _IS_ACCEPTED, record)
+    if phase is FAILED:
+        yield from _reject_in_flight(ctx, key, state)
+        yield from _reject_unended_attempt(ctx, key, state)
+    entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
+    decision = waking_jobs(advance(state, [entry], SpaceClass.OUTCOME), entry, resend=resend)
+    if phase is FAILED:
+        return Decision(partial(_unless_succeeded, key, state, decision))
+    if record.phase == "accepted":
+        return Decision(partial(_if_correctable, key, state, decision))
+    return decision
 
 
 def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
@@ -227,7 +223,7 @@ def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
 def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
     write = Write()
     for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):  # Another process may have cleared it.
-        guarantee: Any = tombstones.key_of(row).guarantee
+        guarantee = tombstones.find(row).guarantee
         write = tombstones.remove_key(row, now)
         write.records = [EffectEntry(CLEARED, encoded_key, now, 0, now, 0, guarantee, 0, reason=reason), *write.records]
     return write

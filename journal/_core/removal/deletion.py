@@ -37,6 +37,10 @@ class Deletion:
 
     Attributes:
         weight: The weight of the records that were read.
+        guards: The write's `Write.guards`.
+        rewrites: The records that it replaces, by position.
+        appended: The records that it appends.
+        tombstones: The tombstones that it adds.
     """
 
     def __init__(self, reader: Reader, at: int, *, is_smallest: bool) -> None:
@@ -46,13 +50,13 @@ class Deletion:
         self._is_smallest = is_smallest
         self._positions: dict[KeyRange, dict[bytes, int]] = {}
         self._records: dict[int, LogRecord] = {}
-        self._guards: dict[bytes, int] = {}
+        self.guards: dict[bytes, int] = {}
         self._complete: dict[KeyRange, set[bytes]] = {}
         self._rows: dict[bytes, bytes | None] = {}
-        self._rewrites: dict[int, LogRecord] = {}
+        self.rewrites: dict[int, LogRecord] = {}
         self._superseded: set[int] = set()
-        self._appended: list[LogRecord] = []
-        self._tombstones: list[tombstones.Tombstone] = []
+        self.appended: list[LogRecord] = []
+        self.tombstones: list[tombstones.Tombstone] = []
 
     # Reading
 
@@ -62,21 +66,20 @@ class Deletion:
         ranges = list(dict.fromkeys([*loaded, *map(_range_of, listed)]))
         self._positions.update(zip(ranges, self.reader.locate(ranges, ROWS_PER_PREFIX_MAX), strict=True))
         positions = {position for each in loaded for position in self._positions[each].values()}
-        self._records.update(self._load(positions - self._records.keys()))
+        self._records.update(self.read_log(positions - self._records.keys()))
 
-    def _load(self, positions: Iterable[int]) -> Iterator[tuple[int, LogRecord]]:
+    def read_log(self, positions: Iterable[int]) -> dict[int, Any]:
+        """Read records by position."""
+        found: dict[int, Any] = {}
         remaining = sorted(positions)
         while remaining:
             rows = list(store.checked(self.reader.read_records(remaining)))
             self.weight += sum(_weight_of(row.record) for row in rows)
             if self.weight > WEIGHT_MAX and not self._is_smallest:
                 raise SplitError
-            yield from zip(remaining, (row.record for row in rows), strict=False)
+            found.update(zip(remaining, (row.record for row in rows), strict=False))
             remaining = remaining[len(rows) :]
-
-    def read_log(self, positions: Iterable[int]) -> dict[int, Any]:
-        """Read records by position."""
-        return dict(self._load(positions))
+        return found
 
     def row(self, key: bytes) -> Row[Any] | None:
         """Return a row that was read."""
@@ -99,22 +102,19 @@ class Deletion:
 
     # Conditions
 
-    def guard(self, key: bytes, position: int) -> None:
-        """Make the write depend on a row's position, or with 0 on its absence."""
-        self._guards[key] = position
-
     def forbid_new_rows(self, prefix: bytes, known: Iterable[bytes] | None = None) -> None:
         """Make the write depend on there being no keys under a prefix but `known`, by default those that were read."""
         self._complete[_range_of(prefix)] = set(self.keys(prefix) if known is None else known)
 
     # Changes
 
-    def delete(self, row: Row[Any]) -> None:
-        """Delete a record with its index rows and its earlier versions."""
-        self.guard(row.key, row.position)
-        self._rows.update(dict.fromkeys(index_keys(row.record)))
-        self.prune(row.position)
-        self._superseded.add(store.superseded(row.position, row.record))
+    def delete(self, *rows: Row[Any] | None) -> None:
+        """Delete records with their index rows and their earlier versions. `None` stands for a row that is absent."""
+        for row in filter(None, rows):
+            self.guards[row.key] = row.position
+            self._rows.update(dict.fromkeys(index_keys(row.record)))
+            self.prune(row.position)
+            self._superseded.add(store.superseded(row.position, row.record))
 
     def is_deleted(self, key: bytes) -> bool:
         """Return whether the write deletes a row."""
@@ -123,45 +123,32 @@ class Deletion:
     def replace(self, row: Row[Any], **fields: Any) -> None:
         """Delete a record, and append a copy with `fields` changed."""
         self.delete(row)
-        self.append(msgspec.structs.replace(row.record, **fields))
+        self.appended.append(msgspec.structs.replace(row.record, **fields))
 
     def prune(self, position: int) -> None:
         """Delete a record that has no index rows, and no earlier version that stays."""
-        self.rewrite(position, PrunedRecord(position, self.at))
-
-    def rewrite(self, position: int, record: LogRecord) -> None:
-        """Replace a record."""
-        self._rewrites[position] = record
+        self.rewrites[position] = PrunedRecord(position, self.at)
 
     def put(self, key: bytes, value: bytes | None) -> None:
         """Put a data row, or delete it with `None`."""
         self._rows[key] = value
 
-    def append(self, record: LogRecord) -> None:
-        """Append a record."""
-        self._appended.append(record)
-
-    def add_tombstone(self, tombstone: tombstones.Tombstone) -> None:
-        """Add a tombstone."""
-        self._tombstones.append(tombstone)
-
     def finish(self) -> Decision | None:
         """Return the decision that makes the changes, or `None` if there are none. Its `answer` is whether it did."""
         positions = self._superseded
         while positions := positions - {0}:
-            earlier = set()
-            for position, record in self._load(positions):
+            earlier = self.read_log(positions)
+            for position in earlier:
                 self.prune(position)
-                earlier.add(store.superseded(position, record))
-            positions = earlier
-        if not self._rows and not self._rewrites:
+            positions = {store.superseded(position, record) for position, record in earlier.items()}
+        if not self._rows and not self.rewrites:
             return None
         write = Write(
-            guards=self._guards,
-            records=[*self._appended, *tombstones.pack(self._tombstones, self.at)],
+            guards=self.guards,
+            records=[*self.appended, *tombstones.pack(self.tombstones, self.at)],
             rows=list(self._rows.items()),
             space_class=SpaceClass.CLEANUP if self._is_smallest else SpaceClass.NEW_WORK,
-            rewrites=sorted(self._rewrites.items()),
+            rewrites=sorted(self.rewrites.items()),
             answer=True,
         )
         return Decision(lambda reader, _: Write() if self._has_new_rows(reader) else write)

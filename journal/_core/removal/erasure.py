@@ -222,16 +222,15 @@ class _Plan:
             _check_effect(outcomes[0], [call.record for call in calls])
         for job in needed.calling_jobs(self.reader, callee_key(kind, key), self._checked_callees):
             self._check_job(job, f"{kind} {describe_key(decode_key(key))}")
-        for call in calls:
-            self._add(call)
+        self._add(*calls)
         self.rows |= {row.position: row for row in outcomes}
 
-    def _add(self, row: Row) -> None:
-        self.rows |= {version.position: version for version in history.read_versions(self.reader, row)}
+    def _add(self, *rows: Row | None) -> None:
+        for row in filter(None, rows):
+            self.rows |= {version.position: version for version in history.read_versions(self.reader, row)}
 
     def _add_labels(self, job: JobRecord) -> None:
-        for row in filter(None, self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)])):
-            self._add(row)
+        self._add(*self.reader.get([labels_key(job.handler, job.stream, job.epoch, job.op_id)]))
 
     def _check_job(self, job: JobRecord, content: str = "the content") -> None:
         if needed.is_active(job):

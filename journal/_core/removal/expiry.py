@@ -99,13 +99,12 @@ class Expiry:
             if any(self._is_needed(call.record, [row]) for call in own_calls):
                 continue
             events = deletion.rows(EVENTS + key_of(job))
-            for event in events:
-                deletion.delete(event)
+            deletion.delete(*events)
             finished_at = max([job.at, *(self._changed_at(call.record) for call in own_calls)])
             deleted_calls += [(call, job.at) for call in own_calls]
             child_count = 0
             if job.parent and (submission := deletion.row(_submission_key(job))):
-                deletion.guard(submission.key, submission.position)
+                deletion.guards[submission.key] = submission.position
                 ancestors[key_of(job)] = submission.record.ancestor or job.parent
                 child_count = len(deletion.keys(keys.CHILDREN + key_of(job)))
             if max(len(own_calls), len(events), child_count) >= ROWS_PER_PREFIX_MAX:
@@ -238,7 +237,7 @@ class Expiry:
                 callers = self._deletion.keys(prefix)
                 if others := callers.keys() - {prefix + call.job for call in own}:
                     # If another worker deleted that call meanwhile, the effect would stay without any.
-                    self._deletion.guard(min(others), callers[min(others)])
+                    self._deletion.guards[min(others)] = callers[min(others)]
                     heirs[min(others)] = used_at[prefix]
                     continue
                 self._deletion.forbid_new_rows(prefix)
@@ -261,15 +260,13 @@ class Expiry:
         deletion, state = self._deletion, self._state_of(call)
         if state is not None and isinstance(state.record, records.TombstoneRecord):
             return
-        for key in reading.state_keys(call):
-            deletion.guard(key, 0)
+        deletion.guards |= dict.fromkeys(reading.state_keys(call), 0)
         if call.kind == "effect":
             deletion.forbid_new_rows(_late_prefix(call))
             self._deleted_effects.add(call.key)
-        for row in filter(None, [state, *self._late_events(call)]):
-            deletion.delete(row)
+        deletion.delete(state, *self._late_events(call))
         if state is not None and call.is_keyed and _may_have_run(state) and used_at > self._scope.forget_cutoff:
-            deletion.add_tombstone(_tombstone_of(call, state.record, used_at))
+            deletion.tombstones.append(_tombstone_of(call, state.record, used_at))
 
     # Operations
 
@@ -306,15 +303,14 @@ class Expiry:
             markers[job.operation].append(job)
             deletion.forbid_new_rows(needed.user_prefixes(job)[0])
             deletion.put(store.WATCHED + key_of(job), None)
-            self._delete_if_present(_labels_key(job))
+            deletion.delete(deletion.row(_labels_key(job)))
         deletion.forbid_new_rows(store.HANDLERS, [store.HANDLERS + name.encode() for name in self._handlers])
         for job in jobs:
             operation = Row(_identity_key(job), job.operation, operations[job.operation])
             if not self._delete_operation(
                 operation, groups[job.operation], markers[job.operation], streams[job.stream]
             ):
-                for marker in markers[job.operation]:
-                    deletion.append(marker)
+                deletion.appended += markers[job.operation]
 
     def _delete_operation(self, row: Row[Any], jobs: list[Job], new_markers: list[JobRecord], stream: _Stream) -> bool:
         """Delete the operation of `jobs` if it is no longer needed, and return whether it was deleted."""
@@ -325,14 +321,13 @@ class Expiry:
         if row.record.fingerprint == records.FORGOTTEN:  # The rows of its ID may belong to a later operation.
             if row.position < stream.last:
                 deletion.prune(row.position)
-                for each in old_markers:
-                    deletion.delete(each)
+                deletion.delete(*old_markers)
             return False
         markers = [*new_markers, *(each.record for each in old_markers)]
         if self._handlers_of(row, jobs, stream.epoch) - {marker.handler for marker in markers}:
             return False
         deletion.forbid_new_rows(JOBS + pack_u64(row.position))
-        self._delete_if_present(_submission_key(job))
+        deletion.delete(deletion.row(_submission_key(job)))
         if row.position > stream.consumed or self._has_unsettled_effect(row):
             return False
 
@@ -344,11 +339,10 @@ class Expiry:
                 operation = msgspec.structs.replace(operation, fingerprint=records.FORGOTTEN)
                 deletion.put(row.key, None)
             if operation != row.record:
-                deletion.guard(row.key, row.position)
-                deletion.rewrite(row.position, operation)
+                deletion.guards[row.key] = row.position
+                deletion.rewrites[row.position] = operation
             return False
-        for each in (row, *old_markers):
-            deletion.delete(each)
+        deletion.delete(row, *old_markers)
         expired = ExpiredId(
             finished_at=finished_at,
             stream=operation.stream,
@@ -361,7 +355,7 @@ class Expiry:
             parent=keys.parent_name(job),
         )
         if not is_forgotten:
-            deletion.add_tombstone(expired)
+            deletion.tombstones.append(expired)
         return True
 
     def _handlers_of(self, operation: Row[OperationRecord], jobs: list[Job], epoch: Epoch) -> set[str]:
@@ -384,10 +378,6 @@ class Expiry:
             scope.unsettled = unsettled
         links = (operation.position, (record.stream, record.epoch, record.op_id))
         return any(scope.unsettled.get(link, set()) - self._deleted_effects for link in links)
-
-    def _delete_if_present(self, key: bytes) -> None:
-        if row := self._deletion.row(key):
-            self._deletion.delete(row)
 
 
 def _has_callee(call: CallRecord) -> bool:

@@ -139,7 +139,7 @@ class Retention:
 
         def plan(reader: Reader) -> tuple[bytes | None, Decision | None, int]:
             deletion = Deletion(reader, at, is_smallest=self._size == 1)
-            start = scan.expire(deletion, rows) if rows else None
+            start = scan.expire(deletion, rows)
             return start, deletion.finish(), deletion.weight
 
         start: bytes | None
@@ -174,11 +174,9 @@ def _read_tombstones(end: bytes, reader: Reader, start: bytes, size: int) -> lis
 
 def _forget(cutoff: int, deletion: Deletion, rows: list[Row[records.TombstoneRecord]]) -> None:
     """Delete the tombstones of whatever finished by `cutoff`. The others of their records get a new one."""
+    deletion.delete(*rows)
     for row in rows:
-        deletion.delete(row)
-        for tombstone in row.record.tombstones:
-            if tombstone.finished_at > cutoff:
-                deletion.add_tombstone(tombstone)
+        deletion.tombstones += [each for each in row.record.tombstones if each.finished_at > cutoff]
 
 
 def _read_old_records(cutoff: int, now: int, reader: Reader, start: bytes, size: int) -> list[Row[Any]]:

@@ -23,7 +23,7 @@ from journal._core.jobs.model.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.removal import needed
 from journal._core.reports.log_entries import log_entry
-from journal._core.validation import check_int
+from journal._core.validation import check_limit
 from journal._format import job_index as keys
 from journal._format.job_index import EVENTS, JOBS, Topic
 from journal._format.records import (
@@ -66,7 +66,7 @@ _CALLERS_MAX: Final = 20
 
 def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit: Any) -> list[EffectDetail]:
     """Return the effects that need an operator. See `Admin.attention`."""
-    limit = None if limit is None else check_int(limit, "limit", 1)
+    limit = check_limit(limit)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
     states = sorted(needing_attention(store)[0], key=lambda state: state.record.key)
     found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, assert_never
 
@@ -63,8 +64,8 @@ APP_KINDS: Final = frozenset({"durability/park", *(kind for kind, _ in APP_EVENT
 def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]]:
     """Iterate over all records. A corrupt one has the kind `corrupt`."""
 
-    def pages(after: int, left: float) -> Iterator[list[LogEntry]]:
-        while left and (rows := reader.read_log(after, int(min(left, PAGE_RECORDS)))):
+    def pages(after: int, left: int) -> Iterator[list[LogEntry]]:
+        while left and (rows := reader.read_log(after, min(left, PAGE_RECORDS))):
             yield [log_entry(row) for row in rows]
             after, left = rows[-1].position, left - len(rows)
 
@@ -74,10 +75,8 @@ def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]
 def log_entry(row: Row[records.LogRecord]) -> LogEntry:
     """Return the public form of a record."""
     if row.problem is None:
-        try:
+        with contextlib.suppress(ValueError, msgspec.DecodeError, CorruptRecordError):
             return _decode_log_entry(row)
-        except (ValueError, msgspec.DecodeError, CorruptRecordError):
-            pass
     return LogEntry(row.position, "corrupt", 0, {"problem": row.problem or "its key or value cannot be decoded"})
 
 

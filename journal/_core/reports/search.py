@@ -7,6 +7,7 @@ One filter chooses the index to read, and the others are checked against each jo
 from __future__ import annotations
 
 import heapq
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import chain, groupby, islice
 from typing import Any, Final
@@ -139,7 +140,7 @@ def job_page(reader: Store, selection: Selection, after: Any, limit: Any) -> Job
 
 def _parse_place(after: Any) -> Place:
     mark, separator, handler = str(after).partition(":")
-    if separator and 16 <= len(mark) <= 1_024 and not len(mark) % 2 and set(mark) <= set("0123456789abcdef"):
+    if separator and re.fullmatch(r"([0-9a-f]{2}){8,512}", mark):
         return bytes.fromhex(mark), handler
     raise ValueError(f"after must be the 'next' value of an earlier page, not {after!r}")
 

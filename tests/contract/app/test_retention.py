@@ -752,7 +752,7 @@ def test_two_workers_expire_the_same_jobs(shop: Shop, before: Callable[..., None
 def test_record_that_is_deleted_between_two_reads_is_skipped(shop: Shop, before: Callable[..., None]) -> None:
     submit(shop.handler(shop.mail), "a", "b")
     shop.recover()
-    before(deletion.Deletion, "_load", shop.expire, skip=2)
+    before(deletion.Deletion, "read_log", shop.expire, skip=2)
 
     shop.recover(DAY)
 

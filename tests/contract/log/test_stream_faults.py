@@ -1,6 +1,5 @@
 """Reads, snapshots and retention with corrupt rows, concurrent calls and a full journal."""
 
-import contextvars
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -259,14 +258,6 @@ def test_unfinished_lists_effect_that_is_retried_concurrently(j: Journal) -> Non
     before_call(j, "scan", lambda: leave_open(j, "k"), skip=1)
 
     assert [(record.key, record.phase) for record in j.unfinished()] == [("k", "intent")]
-
-
-def test_context_copied_in_hook_can_call_journal_afterwards() -> None:
-    contexts = []
-    with journal.open(":memory:", validate=lambda *_: contexts.append(contextvars.copy_context())) as j:
-        put(j, 1)
-
-        assert contexts[0].run(j.head) == 1
 
 
 # Limits

@@ -57,7 +57,7 @@ def _put_back(call: CallRecord, error: EffectPrunedError, now: int, reader: Read
         return Write()
     if not row.key.startswith(PRUNED):
         return None
-    tombstone = tombstones.key_of(row)
+    tombstone = tombstones.find(row)
     if not (isinstance(tombstone, ExpiredKey) and tombstone.is_none):
         return None
     result: Any = StepRecord(call.key, tombstone.finished_at, tombstones.NONE, tombstone.request)
