@@ -17,7 +17,7 @@ from typing import Any, Final
 from journal._core.jobs.changes.endings import end_execution, end_quickly, release
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
-from journal._core.jobs.queue.claims import Queue, Result
+from journal._core.jobs.queue.claims import Result
 from journal._core.jobs.services import timers
 from journal._format.job_index import key_of
 from journal._format.records import JobRecord
@@ -25,7 +25,7 @@ from journal._runtime.threads import Wakeup
 from journal._store import TIME_MAX, Conflict, Decision, Row, Write
 from journal._support.redaction import error_text
 from journal.app.results import RESULT_STATUSES
-from journal.app.session import Session, SessionOpener
+from journal.app.session import SessionOpener
 from journal.app.worker.runner import Runner
 from journal.app.worker.services import SWEEP_SECONDS, Service, Services
 from journal.app.worker.slots import Ended, Slots, Task
@@ -37,23 +37,11 @@ _PAUSE_SECONDS_MIN: Final = 0.002
 """Keeps the loop from spinning while a timer is due that another worker is about to handle."""
 
 
-class WorkerState:
-    """The parts of a worker that belong to one session and one version of the app's declarations."""
-
-    def __init__(self, dispatcher: Dispatcher, session: Session, slots: Slots, names: Collection[str] | None) -> None:
-        self.session = session
-        self.version = session.version
-        handlers = [handler for name, handler in session.app.handlers.items() if names is None or name in names]
-        self.queue = Queue(session.app, handlers, dispatcher.id)
-        self.duties = Services(session, self.queue, slots, dispatcher.note, is_background=dispatcher.is_background)
-        self.services = self.duties.listing()
-
-
 class Dispatcher:
     """Runs jobs, until no work is due (`recover`) or in the background (`start`).
 
     Args:
-        opener: Those of the app.
+        opener: Opens the app's session.
         concurrency: The number of slots.
         loop: The application's event loop for async handlers, or `None`.
         handlers: The names of the handlers to run, or `None` for all.
@@ -76,7 +64,7 @@ class Dispatcher:
         self._shutdown_seconds = shutdown_seconds
         self._wakeup = Wakeup()
         self._slots = Slots(concurrency, loop, self._wakeup.set)
-        self._state: WorkerState | None = None
+        self._services: Services | None = None
         self._endings: dict[Ended, Write | Decision] = {}
         self._batch_until = 0.0  # in monotonic seconds
         self._pid = os.getpid()
@@ -93,20 +81,20 @@ class Dispatcher:
         """Run work until none is due. Raise the first error that prevented some of it."""
         self._thread = threading.get_ident()
         self._slots.is_inline = self._slots.concurrency == 1
-        state = self._current_state()
+        services = self._current_services()
         with self._registered():
             try:
-                self._run_until_idle(state)
+                self._run_until_idle(services)
             finally:
                 self._shut_down()
             if self._error is not None:
                 raise self._error
-            return self._summary(state)
+            return self._summary(services)
 
-    def _run_until_idle(self, state: WorkerState) -> None:
+    def _run_until_idle(self, services: Services) -> None:
         has_checked_all = True  # Every service is due in the first round.
         while not self._is_stopping:
-            if self._run_round(state):
+            if self._run_round(services):
                 has_checked_all = False
             elif self._slots.tasks:
                 has_checked_all = False
@@ -115,17 +103,17 @@ class Dispatcher:
                 return
             else:
                 has_checked_all = True
-                self._make_everything_due(state)
+                self._make_everything_due(services)
 
-    def _make_everything_due(self, state: WorkerState) -> None:
-        state.queue.invalidate()
-        for service in state.services:
+    def _make_everything_due(self, services: Services) -> None:
+        services.queue.invalidate()
+        for service in services.all:
             if service.interval < math.inf:
                 service.due_at = -math.inf
 
-    def _summary(self, state: WorkerState) -> Recovered:
-        streams = {name: handler.stream for name, handler in state.queue.handlers.items()}
-        cursor = Cursor(reading.finished_through(state.session.ctx.store, streams))
+    def _summary(self, services: Services) -> Recovered:
+        streams = {name: handler.stream for name, handler in services.queue.handlers.items()}
+        cursor = Cursor(reading.finished_through(services.session.ctx.store, streams))
         left = list(self._statuses.values())
         return Recovered(
             cursor, self._finished["completed"], left.count("waiting"), left.count("parked"), self._finished["failed"]
@@ -133,10 +121,10 @@ class Dispatcher:
 
     def next_due(self, *, with_ticks: bool) -> int | None:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""
-        state = self._current_state()
-        times = [timers.next_timer(state.session.ctx.store) or TIME_MAX, *state.queue.blocked.values()]
+        services = self._current_services()
+        times = [timers.next_timer(services.session.ctx.store) or TIME_MAX, *services.queue.blocked.values()]
         if with_ticks:
-            times.append(state.duties.next_tick_at())
+            times.append(services.ticker.next_at())
         return None if min(times) == TIME_MAX else min(times)
 
     # In the background
@@ -147,14 +135,14 @@ class Dispatcher:
         self._opener.workers.add(self)
         try:
             try:
-                state = self._current_state()
+                services = self._current_services()
             except JournalUnavailableError as error:
                 if not error.is_temporary:
                     raise
                 self._report(error)
             else:
                 with self._reporting():
-                    state.duties.list_workers()
+                    services.list_workers()
             context = contextvars.copy_context()
             threading.Thread(target=context.run, args=(self._serve,), name="journal-worker", daemon=True).start()
         except BaseException:  # `stop` must not wait for a thread that never started.
@@ -173,34 +161,36 @@ class Dispatcher:
         while not self._is_stopping:
             self._error, seconds = None, SWEEP_SECONDS
             with self._reporting():
-                state = self._current_state()
-                if self._run_round(state):
+                services = self._current_services()
+                if self._run_round(services):
                     continue
                 if self._error is None:
-                    seconds = self._seconds_until_due(state)
+                    seconds = self._seconds_until_due(services)
             self._wakeup.wait(seconds)
 
-    def _seconds_until_due(self, state: WorkerState) -> float:
-        seconds = (state.duties.next_at() - state.session.ctx.now()) / 1e9
-        turns = [service.due_at - time.monotonic() for service in state.services if service.has_more]
+    def _seconds_until_due(self, services: Services) -> float:
+        seconds = (services.next_at() - services.session.ctx.now()) / 1e9
+        turns = [service.due_at - time.monotonic() for service in services.all if service.has_more]
         return min(max(min([seconds, *turns]), _PAUSE_SECONDS_MIN), POLL_SECONDS)
 
-    def _current_state(self) -> WorkerState:
+    def _current_services(self) -> Services:
         """Pick up new declarations, and continue on a new handle if a storage failure has closed the old one."""
-        state = self._state
-        if state is not None and state.session is not self._opener.current():
+        services = self._services
+        if services is not None and services.session is not self._opener.current():
             self._collect()
             if self._is_stopping:
-                return state
+                return services
             for ended in self._endings:  # The new handle rescues these jobs.
                 ended.task.session.executing.discard(ended.task.position)
             self._endings.clear()
         session = self._opener.get()
-        if state is None or (state.session, state.version) != (session, session.version):
+        if services is None or (services.session, services.version) != (session, session.version):
             session.handle.check(is_write=True)
-            state = self._state = WorkerState(self, session, self._slots, self._handlers)
-        session.app.running_workers[self.id] = state.queue.handlers
-        return state
+            services = self._services = Services(
+                session, self.id, self._handlers, self._slots, self.note, is_background=self.is_background
+            )
+        session.app.running_workers[self.id] = services.queue.handlers
+        return services
 
     def stop(self) -> None:
         """Make each job suspend at its next call. Wait for the jobs until the shutdown timeout."""
@@ -226,27 +216,27 @@ class Dispatcher:
 
     def note_submission(self, stream: str) -> None:
         """Look for new operations in a stream at once. Any thread may call this."""
-        if state := self._state:
-            state.queue.submitted(stream)
+        if services := self._services:
+            services.queue.submitted(stream)
         self._wakeup.set()
 
     def note_change(self) -> None:
         """Look for work at once, and make running jobs check their claims. Any thread may call this."""
-        if state := self._state:
-            state.queue.invalidate()
+        if services := self._services:
+            services.queue.invalidate()
         for runner in self._slots.runners():
             runner.execution.confirmed_at = -math.inf
         self._wakeup.set()
 
     # One round
 
-    def _run_round(self, state: WorkerState) -> bool:
+    def _run_round(self, services: Services) -> bool:
         """Do the work that is due. Return whether more may be due, so that the caller should not sleep."""
         self._collect()
-        has_progressed = self._run_services(state)
+        has_progressed = self._run_services(services)
         self._wait_for_short_jobs()
         with self._reporting():
-            has_progressed |= self._commit_and_claim(state, 0 if self._is_stopping else self._slots.free())
+            has_progressed |= self._commit_and_claim(services, 0 if self._is_stopping else self._slots.free())
         self._slots.start()
         return has_progressed
 
@@ -263,15 +253,15 @@ class Dispatcher:
             self._wakeup.wait(remaining)
             self._collect()
 
-    def _run_services(self, state: WorkerState) -> bool:
+    def _run_services(self, services: Services) -> bool:
         has_progressed = False
-        for service in state.services:
+        for service in services.all:
             now = time.monotonic()
-            if now >= service.due_at and not self._is_stopping and state.duties.may_have_work(service):
+            if now >= service.due_at and not self._is_stopping and services.may_have_work(service):
                 service.due_at = now + SWEEP_SECONDS  # after an error
                 had_more, service.has_more = service.has_more, False
                 try:
-                    service.has_more = service.function()
+                    service.has_more = bool(service.function())
                 except Exception as error:  # noqa: BLE001 - one service must not stop the others
                     self._report(error, service.name)
                 else:
@@ -295,7 +285,7 @@ class Dispatcher:
     def _collect(self) -> None:
         for ended in self._slots.collect():
             session, runner = ended.task.session, ended.task.runner
-            is_current = self._state is not None and session is self._state.session
+            is_current = self._services is not None and session is self._services.session
             if is_current and runner is not None and ended.ending is not None:
                 self._endings[ended] = end_quickly(session.app, runner.execution.claim, ended.ending, session.ctx.now())
             else:
@@ -305,10 +295,10 @@ class Dispatcher:
                 if not self.is_background:  # The same work would be due again at once.
                     self._is_stopping = True
 
-    def _commit_and_claim(self, state: WorkerState, free: int) -> bool:
+    def _commit_and_claim(self, services: Services, free: int) -> bool:
         """Record how the ended jobs have ended, and claim jobs for the free slots in the same commit."""
-        session, slots, endings = state.session, self._slots, list(self._endings.items())
-        steps = state.queue.claim(
+        session, slots, endings = services.session, self._slots, list(self._endings.items())
+        steps = services.queue.claim(
             free, [write for _, write in endings], is_busy=bool(slots.tasks), has_suspect=slots.has_suspect()
         )
         started = time.monotonic()
@@ -347,8 +337,8 @@ class Dispatcher:
             job = row.record
             if not isinstance(job, JobRecord):
                 continue
-            if job.status in RESULT_STATUSES and self._state is not None:
-                self._state.session.waiters.notify((job.handler, job.op_id))
+            if job.status in RESULT_STATUSES and self._services is not None:
+                self._services.session.waiters.notify((job.handler, job.op_id))
             if not self.is_background:
                 self._count(job)
 
@@ -376,31 +366,31 @@ class Dispatcher:
 
     def _shut_down(self) -> None:
         self._is_stopping = True
-        if (state := self._state) is None:
+        if (services := self._services) is None:
             return
         deadline = time.monotonic() + self._shutdown_seconds
-        state.session.app.running_workers.pop(self.id, None)
+        services.session.app.running_workers.pop(self.id, None)
         with self._reporting():
-            state.duties.unlist()
+            services.unlist()
         self._release([task for task in self._slots.tasks if not task.started_at])
-        self._commit_endings(state)
+        self._commit_endings(services)
         while self._slots.tasks and (remaining := deadline - time.monotonic()) > 0:
             self._wakeup.wait(min(remaining, SWEEP_SECONDS))
-            self._commit_endings(state)
+            self._commit_endings(services)
         # The remaining jobs can start nothing more. Release them, so that the exit does not count as a death.
         self._release(self._slots.tasks)
-        self._commit_endings(state)
+        self._commit_endings(services)
 
     def _release(self, tasks: list[Task]) -> None:
         for task in tasks:
             if task.runner is not None:
                 self._slots.abandon(task, release(task.runner.execution.job))
 
-    def _commit_endings(self, state: WorkerState) -> None:
+    def _commit_endings(self, services: Services) -> None:
         self._collect()
         with self._reporting():
             while self._endings:
-                self._commit_and_claim(state, 0)
+                self._commit_and_claim(services, 0)
 
     @contextlib.contextmanager
     def _reporting(self) -> Iterator[None]:
@@ -413,9 +403,9 @@ class Dispatcher:
     def _report(self, error: BaseException, service: str | None = None) -> None:
         self._error = self._error or error
         # The queue may have dropped jobs, and surveys only if the log has grown. A corrupt record would just fail again.
-        if self._state is not None and not isinstance(error, CorruptRecordError):
-            self._state.queue.invalidate()
+        if self._services is not None and not isinstance(error, CorruptRecordError):
+            self._services.queue.invalidate()
         if self.is_background:
-            redact = self._state.session.ctx.redact if self._state else None
-            log = self._state.session.handle.log if self._state else self._opener.new_log()
+            redact = self._services.session.ctx.redact if self._services else None
+            log = self._services.session.handle.log if self._services else self._opener.new_log()
             log.emit("error", "worker_failed", service=service, error=error_text(error, redact))

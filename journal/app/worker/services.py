@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, cast
@@ -15,6 +15,7 @@ from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits import limits, permits
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import CLOCK_STEP_NS, POLL_SECONDS
+from journal._core.jobs.model.states import sweep
 from journal._core.jobs.queue.claims import Queue
 from journal._core.jobs.queue.schedules import Ticker
 from journal._core.jobs.services import deployments, lookups, rescue, timers, topics
@@ -56,44 +57,43 @@ class Service:
 
     name: str
     interval: float
-    function: Callable[[], bool]
+    function: Callable[[], bool | None]
     table: bytes | None = None
     due_at: float = -math.inf
     has_more: bool = False
 
 
 class Services:
-    """The duties of one worker, for one session and one version of the app's declarations.
+    """The queue and the duties of one worker, for one session and one version of the app's declarations.
 
-    `note` receives the records that they write.
+    `names` has the handlers to run, or is `None` for all. `note` receives the records that the duties write.
     """
 
     def __init__(
         self,
         session: Session,
-        queue: Queue,
+        worker: int,
+        names: Collection[str] | None,
         slots: Slots,
         note: Callable[[list[Row[Any]]], None],
         *,
         is_background: bool,
     ) -> None:
-        self._session = session
+        self.session = session
         self._ctx = session.ctx
-        self._queue = queue
+        self.version = session.version
+        handlers = [handler for name, handler in session.app.handlers.items() if names is None or name in names]
+        self.queue = Queue(session.app, handlers, worker)
         self._slots = slots
         self._note = note
         self._is_background = is_background
         self._started_at = session.ctx.now()
-        self._ticker = Ticker(
-            session.ctx,
-            session.handle.hooks,
-            queue.handlers.values(),
-            session.schedule_starts,
-            is_background=is_background,
+        self.ticker = Ticker(
+            session.ctx, session.handle.hooks, handlers, session.schedule_starts, is_background=is_background
         )
-        self._poller = topics.TopicPoller(session.app, queue.handlers, queue.worker, repeats=is_background)
+        self._poller = topics.TopicPoller(session.app, self.queue.handlers, worker, repeats=is_background)
         self._effects = frozenset(session.registry.effects())
-        self._row_key = store.WORKERS + store.pack_u64(queue.worker)
+        self._row_key = store.WORKERS + store.pack_u64(worker)
         self._listed: dict[int, WorkerRow] = {}
         self._liveness_at = -math.inf
         self._last_time = math.inf
@@ -102,6 +102,7 @@ class Services:
         self._may_have_stranded = True
         self._reviewed_through = b""
         self._empty: set[bytes] = set()
+        self.all = self.listing()
 
     def listing(self) -> list[Service]:
         """Return the services, in the order in which they run. Those before the survey can add work for it to find."""
@@ -126,9 +127,9 @@ class Services:
             Service("lookups", SWEEP_SECONDS, self.request_lookups, keys.LOOKUPS),
             Service("start of lookups", 0, self.start_lookups),
         ]
-        registry = self._session.registry
+        registry = self.session.registry
         if registry.periods is not None:
-            has_reducer = self._session.handle.hooks.reducer is not None
+            has_reducer = self.session.handle.hooks.reducer is not None
             retention = Retention(
                 self._ctx, registry.periods, registry.handlers, registry.callees, has_reducer=has_reducer
             )
@@ -138,99 +139,89 @@ class Services:
 
     def next_at(self) -> int:
         """Return the time of the next timer or tick, or at which a handler's limit may have room."""
-        return min(self._queue.next_timer_at, self._ticker.next_at(), *self._queue.blocked.values())
+        return min(self.queue.next_timer_at, self.ticker.next_at(), *self.queue.blocked.values())
 
-    def next_tick_at(self) -> int:
-        """Return the time of the next tick."""
-        return self._ticker.next_at()
-
-    def _sweep(self, steps: Steps[list[Row[Any]]]) -> bool:
-        changed = self._session.run(unconfirmed(steps))
-        self._queue.observe(changed)
+    def _sweep(self, duty: Steps[None]) -> bool:
+        changed = self.session.run(sweep(duty))
+        self.queue.observe(changed)
         self._note(changed)
         return bool(changed)
 
-    def probe(self, ranges: dict[bytes, bytes]) -> bool:
+    def probe(self, ranges: dict[bytes, bytes]) -> None:
         """Find out in one round trip whether the log has grown, and which ranges of keys are empty."""
         self._empty -= ranges.keys()  # If the probe fails, each service looks for itself.
         try:
-            head, found = self._session.handle.read(partial(_read_probe, list(ranges.items())), set())
+            head, found = self.session.handle.read(partial(_read_probe, list(ranges.items())), set())
         except CorruptRecordError:
-            self._queue.invalidate()  # The head is unknown, so the survey has to look for itself too.
+            self.queue.invalidate()  # The head is unknown, so the survey has to look for itself too.
             raise
-        self._queue.note_head(head)
+        self.queue.note_head(head)
         self._empty.update(start for start, rows in zip(ranges, found, strict=True) if not rows)
-        return False
 
     def may_have_work(self, service: Service) -> bool:
         """Return false if the last probe found nothing for a service to do."""
         return service.has_more or service.table not in self._empty
 
-    def survey(self) -> bool:
+    def survey(self) -> None:
         """Look for work that other processes have added."""
-        if self._queue.is_stale and self._session.run(self._queue.survey()):
+        if self.queue.is_stale and self.session.run(self.queue.survey()):
             self.list_workers()  # A new worker would otherwise compete for the jobs that this one has cached.
-        return False
 
     def admit(self) -> bool:
         """Record the new jobs of the handlers that have an order or a priority."""
-        changed = self._session.run(self._queue.admit()) if self._queue.needs_intake() else []
+        changed = self.session.run(self.queue.admit()) if self.queue.needs_intake() else []
         self._note(changed)
-        return bool(changed or self._queue.unadmitted)
+        return bool(changed or self.queue.unadmitted)
 
     def fire_timers(self) -> bool:
         """Make the jobs ready whose deadlines have passed, or whose limits have room again."""
-        due_at = self._queue.next_timer_at
+        due_at = self.queue.next_timer_at
         if due_at > self._ctx.now():
             return False
-        has_fired = self._sweep(timers.fire_timers(self._session.app))
-        self._session.handle.read(self._queue.read_next_timer, set())
+        has_fired = self._sweep(timers.fire_timers(self.session.app))
+        self.session.handle.read(self.queue.read_next_timer, set())
         if not has_fired:  # Another worker was first.
-            self._queue.invalidate()
-        return has_fired or self._queue.next_timer_at != due_at
+            self.queue.invalidate()
+        return has_fired or self.queue.next_timer_at != due_at
 
     def add_ticks(self) -> bool:
         """Append the ticks of schedules that are due."""
-        if self._ticker.next_at() > self._ctx.now():
+        if self.ticker.next_at() > self._ctx.now():
             return False
-        streams = self._session.run(self._ticker.add_due())
+        streams = self.session.run(self.ticker.add_due())
         for stream in streams:
-            self._queue.submitted(stream)
-        return bool(streams) or self._ticker.next_at() <= self._ctx.now()
+            self.queue.submitted(stream)
+        return bool(streams) or self.ticker.next_at() <= self._ctx.now()
 
-    def review_schedules(self) -> bool:
+    def review_schedules(self) -> None:
         """Check the schedules again that were held back, or that a deployment or the clock may have changed."""
-        self._session.run(unconfirmed(self._ticker.review(self._session.app.handlers)))
-        return False
+        self.session.run(unconfirmed(self.ticker.review(self.session.app.handlers)))
 
     def drain_outbox(self) -> bool:
         """Move one page of the outbox to the log."""
-        session = self._session
+        session = self.session
         if not self._ctx.drains_outbox or not session.handle.read(outbox.first_page, set()):
             return False
         session.run(outbox.drain(self._ctx, session.handle.hooks, 0))
-        self._queue.invalidate()
+        self.queue.invalidate()
         return True
 
     def rescue(self) -> bool:
         """Release the claims of dead owners, and the claims and slots that a storage error has left behind."""
-        session = self._session
+        session = self.session
         if self._ctx.postponed:
             session.handle.commit_unsent()
         with session.claim_lock:
-            return self._sweep(rescue.rescue(session.app, self._queue.handlers, session.executing_by_owner))
+            return self._sweep(rescue.rescue(session.app, self.queue.handlers, session.executing_by_owner))
 
     def free_slots(self) -> bool:
         """Free the slots that dead owners hold in limits."""
-        app = self._session.app
+        app = self.session.app
         return bool(app.limits) and self._sweep(permits.free_slots_of_dead_owners(app))
 
     def apply_late_outcomes(self) -> bool:
         """Settle the effects whose owners reported an outcome after they had been given up."""
-        has_applied = self._session.run(unconfirmed(late_outcomes.apply(self._ctx)))
-        if has_applied:
-            self._queue.invalidate()
-        return has_applied
+        return self._sweep(late_outcomes.apply(self._ctx))
 
     def poll_topics(self) -> bool:
         """Wake the jobs that wait for other code, an effect in flight, or the end of a pause or of a restore."""
@@ -238,36 +229,34 @@ class Services:
 
     def review_limits(self) -> bool:
         """Review the counts for which jobs are waiting. A background worker does one page at a time."""
-        app, has_changed = self._session.app, False
+        app, has_changed = self.session.app, False
         last_time, self._last_time = self._last_time, self._ctx.now()
         has_moved_back = self._last_time < last_time - CLOCK_STEP_NS
         if has_moved_back:  # The queue remembers until when a handler's limit is full.
-            self._queue.invalidate()
+            self.queue.invalidate()
         # Without limits, only the end of a `RetryAfter` can be wrong: at the start, or after the clock has moved back.
         while app.limits or self._reviewed_through or has_moved_back:
             steps = deployments.find_neglected(app, self._reviewed_through)
-            counts, self._reviewed_through = self._session.run(unconfirmed(steps))
+            counts, self._reviewed_through = self.session.run(unconfirmed(steps))
             if counts:
                 has_changed |= self._sweep(limits.review_counts(app, counts))
             if self._is_background or not self._reviewed_through:
                 break
         return has_changed
 
-    def wake_stranded(self) -> bool:
+    def wake_stranded(self) -> None:
         """Wake the jobs that wait for something that the code no longer has: at the start, and after a worker ends."""
         if self._may_have_stranded:
-            self._sweep(deployments.wake_stranded(self._session.app, self._queue.handlers))
+            self._sweep(deployments.wake_stranded(self.session.app, self.queue.handlers))
             self._may_have_stranded = False
-        return False
 
-    def request_lookups(self) -> bool:
+    def request_lookups(self) -> None:
         """Make `start_lookups` look for work as soon as a slot is free."""
         self._has_lookups = True
-        return False
 
     def start_lookups(self) -> bool:
         """Reconcile or resend the effects that no job will call again."""
-        session, free = self._session, self._slots.free()
+        session, free = self.session, self._slots.free()
         if not self._has_lookups or not free:
             return False
         self._has_lookups = False
@@ -281,12 +270,12 @@ class Services:
         self._has_lookups = len(rows) == free
         return bool(rows)
 
-    def find_overdue(self) -> bool:
+    def find_overdue(self) -> None:
         """Free the slots of the tasks that cannot be interrupted, but are past their time or cancelled."""
         now = self._ctx.monotonic()
         tasks = [task for task in self._slots.tasks if task.started_at and now >= task.started_at + _OVERDUE_SECONDS]
         jobs = [keys.JOBS + task.runner.execution.key for task in tasks if task.runner]
-        current = self._session.handle.read(partial(reading.get_all, wanted=jobs), set()) if jobs else {}
+        current = self.session.handle.read(partial(reading.get_all, wanted=jobs), set()) if jobs else {}
         for task in tasks:
             if task.runner is None:
                 task.is_overdue = now >= task.started_at + RECONCILE_TIMEOUT_SECONDS
@@ -297,18 +286,17 @@ class Services:
             task.is_overdue = has_lost_claim or any(now >= deadline for deadline in execution.deadlines.copy().values())
             if task.runner.is_stuck():
                 job = execution.job
-                self._session.handle.log.emit("warning", "handler_abandoned", handler=job.handler, op_id=job.op_id)
+                self.session.handle.log.emit("warning", "handler_abandoned", handler=job.handler, op_id=job.op_id)
                 self._slots.abandon(task, task.runner.abandon())
-        return False
 
-    def list_workers(self) -> bool:
+    def list_workers(self) -> None:
         """Keep a background worker listed, remove the workers whose processes have ended, and note the others."""
         if not self._is_background:
-            return False
-        listed = self._session.handle.read(reading.read_listed_workers, set())
+            return
+        listed = self.session.handle.read(reading.read_listed_workers, set())
         own = self._own_row()
         rows: list[tuple[bytes, bytes | None]] = []
-        if listed.pop(self._queue.worker, None) != own:
+        if listed.pop(self.queue.worker, None) != own:
             rows.append((self._row_key, store.encode(own)))
         now = self._ctx.monotonic()
         if listed != self._listed or now >= self._liveness_at + _LIVENESS_SECONDS:
@@ -318,18 +306,17 @@ class Services:
             live = {number: listed[number] for number, status in statuses.items() if status and not status.is_silent}
             self._may_have_stranded |= bool(self._live - live.keys())
             self._live = set(live)
-            self._queue.share_with({**live, self._queue.worker: own})
+            self.queue.share_with({**live, self.queue.worker: own})
             rows += [
                 (store.WORKERS + store.pack_u64(number), None) for number, status in statuses.items() if not status
             ]
         if rows:
             # Other processes learn from this row that the journal is full.
             space_class = store.SpaceClass.CLEANUP if own.is_full else store.SpaceClass.NEW_WORK
-            self._session.run(commit(Write(rows=rows, space_class=space_class)))
-        return False
+            self.session.run(commit(Write(rows=rows, space_class=space_class)))
 
     def _own_row(self) -> WorkerRow:
-        app = self._session.app
+        app = self.session.app
         overdue = [task.runner.execution.key for task in self._slots.tasks if task.is_overdue and task.runner]
         specs = {name: handler.schedule for name, handler in app.handlers.items() if handler.schedule}
         return WorkerRow(
@@ -338,7 +325,7 @@ class Services:
             pid=os.getpid(),
             started_at=self._started_at,
             concurrency=self._slots.concurrency,
-            handlers=tuple(self._queue.handlers),
+            handlers=tuple(self.queue.handlers),
             opened_after=app.opened_after,
             declared=tuple(sorted(app.declared)),
             overdue=tuple(overdue),
@@ -350,21 +337,21 @@ class Services:
     def unlist(self) -> None:
         """Remove a background worker from the list."""
         if self._is_background:
-            self._session.run(commit(Write(rows=[(self._row_key, None)])))
+            self.session.run(commit(Write(rows=[(self._row_key, None)])))
 
     def unassign(self) -> bool:
         """Take over the jobs that were left to a worker which has stopped since."""
-        if not self._queue.foreign_lanes:
+        if not self.queue.foreign_lanes:
             return False
-        workers = self._session.handle.read(reading.read_workers)
-        lanes = [lane for lane, worker in self._queue.foreign_lanes.items() if worker not in workers]
+        workers = self.session.handle.read(reading.read_workers)
+        lanes = [lane for lane, worker in self.queue.foreign_lanes.items() if worker not in workers]
         return any([self._sweep(deployments.unassign(self._ctx, lane)) for lane in lanes])  # noqa: C419 - all must run
 
     def expire(self, retention: Retention) -> bool:
         """Delete what has expired. A background worker does one batch at a time."""
         if self._is_background:
-            return self._session.run(retention.advance())
-        self._session.run(retention.run_pass())
+            return self.session.run(retention.advance())
+        self.session.run(retention.run_pass())
         return False
 
 

@@ -54,7 +54,7 @@ def test_worker_fires_a_timer_that_the_first_one_has_missed(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fire_unless_first(self: services.Services) -> bool:
-        return self._queue.worker != min(self._queue._workers, default=self._queue.worker) and fire_timers(self)
+        return self.queue.worker != min(self.queue._workers, default=self.queue.worker) and fire_timers(self)
 
     fire_timers = services.Services.fire_timers
     monkeypatch.setattr(services.Services, "fire_timers", fire_unless_first)

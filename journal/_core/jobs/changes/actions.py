@@ -37,8 +37,7 @@ def deliver(event: MessageRecord, ctx: Context, find: Find, commit: Commit = com
         row = find(reader)
         now = ctx.now()  # The commit may have waited for a lock.
         write = messages.delivery(reader, row, replace(event, at=now), now)
-        write.answer = messages.is_accepted(ctx, write, event)
-        return write
+        return replace(write, answer=messages.is_accepted(ctx, write, event))
 
     return commit(decide)
 
@@ -74,5 +73,4 @@ def cancel(
 
 def _decide(change: Change, find: Find, at: int, reader: Reader) -> Write:
     write = change(reader, find(reader), at)
-    write.answer = bool(write.records)
-    return write
+    return replace(write, answer=bool(write.records))

@@ -13,6 +13,8 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from msgspec.structs import replace
+
 from journal import _store as store
 from journal._core.jobs.changes import batches
 from journal._core.jobs.changes.batches import change_all
@@ -38,9 +40,7 @@ def cancel_with_children(
         mark = {"cancels_children": True, "forces_children": force}
         if not can_cancel(row.record, force=force):
             return change(row, "mark", at, note=reason, **mark)
-        write = cancel_write(reader, row, at, reason=reason, actor=actor, force=force, **mark)
-        write.answer = True
-        return write
+        return replace(cancel_write(reader, row, at, reason=reason, actor=actor, force=force, **mark), answer=True)
 
     receipt = yield Decision(decide)
     walk = Walk(ctx, appended(receipt)[0].record)
@@ -80,8 +80,7 @@ class Walk:
 
 def cancel_if_below_mark(job: JobRecord, at: int, reader: Reader) -> Write:
     """Return the write that cancels a job if one of its ancestors is marked. It replaces the claim of a child."""
-    prefix = WAITERS + Topic.DESCENDANTS
-    marked = {key_of(row.record): row.record for row in store.scan_valid(reader, prefix, store.prefix_end(prefix))}
+    marked = [key_of(row.record) for row in reading.all_rows(reader, WAITERS + Topic.DESCENDANTS)]
     ancestor: JobRecord | None = job
     while marked and ancestor and ancestor.parent >= min(marked):  # Keys are in the order of submission.
         ancestor = reading.read_ancestor(reader, ancestor)
@@ -116,9 +115,7 @@ def _unmark(key: bytes, at: int, reader: Reader, _: object) -> Write:
     (row,) = reader.get([JOBS + key])
     if row is None or not row.record.cancels_children:
         return Write()
-    write = change(row, "unmark", at, cancels_children=False)
-    write.space_class = SpaceClass.CLEANUP
-    return write
+    return replace(change(row, "unmark", at, cancels_children=False), space_class=SpaceClass.CLEANUP)
 
 
 def can_cancel(job: JobRecord, *, force: bool) -> bool:

@@ -30,7 +30,7 @@ FAILURE_REASON: Final = "its owner reported late that it was not performed"
 def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[EffectEntry]]:
     """Read the late outcomes that have not been dealt with: those of one effect, or all."""
     prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + store.digest(encoded_key)
-    return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
+    return reading.all_rows(reader, prefix)
 
 
 def is_duplicate(late: EffectEntry, state: Row[EffectEntry] | None) -> bool:
@@ -75,14 +75,12 @@ def mark(late: Row[EffectEntry], via: Via, **fields: object) -> Write:
     return supersede(late, late.record.at, via=via, **fields)
 
 
-def apply(ctx: Context, encoded_key: bytes | None = None) -> Steps[bool]:
-    """Apply the late outcomes that can be applied, of one effect or of all. Return whether there was one."""
-    has_applied = False
+def apply(ctx: Context, encoded_key: bytes | None = None) -> Steps[None]:
+    """Apply the late outcomes that can be applied, of one effect or of all."""
     for late in (yield Read(partial(read_pending, encoded_key=encoded_key))):
         decide = partial(_decide, late, ctx.now())
         if (yield Read(partial(decide, cache={}))).records:
-            has_applied |= isinstance((yield Decision(decide)), store.Receipt)
-    return has_applied
+            yield Decision(decide)
 
 
 def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object, object]) -> Write:

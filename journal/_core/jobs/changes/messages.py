@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.jobs.model import reading
@@ -79,9 +81,7 @@ def delivery(reader: Reader, row: Row[JobRecord], event: MessageRecord, at: int)
         writes.append(notify(row, at))
     elif _may_wait_with_new_code(reader, job, event.name):
         writes.append(change(row, "wake", at))
-    write = combine(writes)
-    write.answer = event.value
-    return write
+    return replace(combine(writes), answer=event.value)
 
 
 def _may_wait_with_new_code(reader: Reader, job: JobRecord, name: str) -> bool:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from journal._core.jobs.model.declarations import CLOCK_STEP_NS, AppContext, Bounds, LimitUse
 from journal._core.jobs.model.reading import dead_among, first_rows, get_all, read_listed_workers
-from journal._core.jobs.model.states import Changed, appended, change, combine
+from journal._core.jobs.model.states import change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
@@ -279,8 +279,7 @@ class LimitStates:
         """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""
         count.has_new_waiter = True
         later = awaited_limits[awaited_limits.index(count.key) :] if count.key in awaited_limits else (count.key,)
-        for other in self.load(later):
-            other.reservations.pop(job, None)
+        self.cancel_reservations(later, job)
 
     def release(self, wanted: Iterable[bytes], owner: int, permit: int) -> None:
         """Free the slots of a call or an execution. The jobs that can use them are woken at the end."""
@@ -382,12 +381,9 @@ def changing_counts(
     return Decision(decide, merges=True)
 
 
-def check_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
-    """Wake the waiters of some counts, as far as the app's bounds allow."""
-    return appended((yield _waking(app, wanted)))
+def check_counts(app: AppContext, wanted: list[bytes]) -> Decision:
+    """Return the decision that wakes the waiters of some counts, as far as the app's bounds allow."""
 
-
-def _waking(app: AppContext, wanted: list[bytes]) -> Decision:
     def wake(counts: LimitStates) -> None:
         for count in counts.load(wanted):
             if count.reservations and count.room() <= 0:
@@ -403,13 +399,12 @@ def _find_dead_workers(source: Store) -> frozenset[int]:
     return frozenset(number for number, worker in listed.items() if worker.owner in dead)
 
 
-def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[Changed]:
+def review_counts(app: AppContext, wanted: list[bytes]) -> Steps[None]:
     """Find the listed workers that have died, and then apply `check_counts`.
 
     Most reviews change nothing. Those are not committed, because they would compete with the calls of a busy count.
     """
     app.dead_workers = yield Read(lambda _: _find_dead_workers(app.ctx.store))
-    write = yield Read(lambda reader: _waking(app, wanted).decide(reader, {}), basis=set())
-    if not write.records:
-        return []
-    return (yield from check_counts(app, wanted))
+    decision = check_counts(app, wanted)
+    if (yield Read(lambda reader: decision.decide(reader, {}), basis=set())).records:
+        yield decision

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
 from journal import _store as store
 from journal._core.jobs.limits.limits import LimitStates
-from journal._core.jobs.model.reading import find_handler
-from journal._core.jobs.model.states import combine
+from journal._core.jobs.model.reading import all_rows, find_handler
+from journal._core.jobs.model.states import combine, supersede
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_choice
 from journal._format import job_index as keys
@@ -44,13 +46,9 @@ def _end_holds(reader: Reader, effect: str, now: int) -> list[Write]:
     prefixes.append(keys.count_key("", keys.count_key(effect)))
     wanted = []
     for prefix in prefixes:
-        rows = store.scan_valid(reader, keys.LIMITS + prefix, store.prefix_end(keys.LIMITS + prefix))
-        wanted += [row.record.count for row in rows if row.record.held_until > now]
+        wanted += [row.record.count for row in all_rows(reader, keys.LIMITS + prefix) if row.record.held_until > now]
     counts = LimitStates(reader, now)
-    held = [count for count in counts.load(wanted) if count.held_until]
-    if not held:
-        return []
-    for count in held:
+    for count in counts.load(wanted):
         count.held_until = 0
     return counts.writes()
 
@@ -66,19 +64,15 @@ def _check_saved(reader: Reader, kind: Literal["handler", "effect"], name: str) 
 
 def replace_pause(row: Row[PauseRecord] | None, record: PauseRecord) -> Write:
     """Return the write that puts `record` in the place of the current pause, `row`. It works on a full journal."""
-    if row is None:
-        return Write(records=[record], space_class=SpaceClass.CLEANUP)
-    successor = PauseRecord(record.kind, record.name, record.at, row.position, record.state, record.actor, record.note)
-    deleted = [(key, None) for key in store.index_keys(row.record)]
-    return Write(records=[successor], rows=deleted, space_class=SpaceClass.CLEANUP)
+    write = supersede(row or Row(b"", 0, record), record.at, state=record.state, actor=record.actor, note=record.note)
+    return replace(write, space_class=SpaceClass.CLEANUP)
 
 
 def read_pauses(reader: Reader) -> list[Row[PauseRecord]]:
     """Read the handlers and effects that are paused or retired."""
-    return list(store.checked(store.scan_all(reader, keys.PAUSES)))
+    return all_rows(reader, keys.PAUSES)
 
 
 def read_saved_effects(reader: Reader) -> dict[str, EffectRow]:
     """Read the effects that apps have declared, by name."""
-    rows = store.scan_valid(reader, store.EFFECT_NAMES, store.prefix_end(store.EFFECT_NAMES))
-    return {row.key[1:].decode(): store.decode_row(row, EffectRow) for row in rows}
+    return {row.key[1:].decode(): store.decode_row(row, EffectRow) for row in all_rows(reader, store.EFFECT_NAMES)}

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -21,14 +22,14 @@ from journal._core.jobs.limits.limits import (
     is_shared,
 )
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
-from journal._core.jobs.model.reading import dead_among, first_rows, get_all
-from journal._core.jobs.model.states import Changed, appended, combine
+from journal._core.jobs.model.reading import all_rows, dead_among, first_rows, get_all
+from journal._core.jobs.model.states import appended, combine
 from journal._core.requests import Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._format.records import JobRecord
-from journal._store import PAGE_RECORDS, Decision, Reader, Row, SpaceClass, Write, pack_u64, prefix_end, scan_valid
+from journal._store import PAGE_RECORDS, Decision, Reader, Row, SpaceClass, Write, pack_u64, prefix_end
 from journal._support.marks import is_nested, mark_misuse
 from journal._support.variables import setting
 from journal.errors import JournalError, RetryAfter
@@ -42,6 +43,7 @@ current_permit: Final[ContextVar[Permit | None]] = ContextVar("journal_permit", 
 """The permit of the innermost call whose function or lookup is running."""
 
 
+@dataclass(eq=False)
 class Delayed(Suspended):
     """Raised instead of starting a call.
 
@@ -51,11 +53,9 @@ class Delayed(Suspended):
         paused: The name of the paused effect that the call has to wait for, or an empty string.
     """
 
-    def __init__(self, count: bytes | None = None, retry_at: int | None = None, *, paused: str = "") -> None:
-        super().__init__()
-        self.count = count
-        self.retry_at = retry_at
-        self.paused = paused
+    count: bytes | None = None
+    retry_at: int | None = None
+    paused: str = ""
 
     def name(self) -> str:
         """Return the name of the limit or of the paused effect, or an empty string for a hold without a limit."""
@@ -381,8 +381,7 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
     """
     owner = app.ctx.store.owner
     call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
-    prefix = keys.HOLDERS + pack_u64(owner)
-    held = [row.record.count for row in scan_valid(reader, prefix, prefix_end(prefix))]
+    held = [row.record.count for row in all_rows(reader, keys.HOLDERS + pack_u64(owner))]
     counts = LimitStates(reader, app.ctx.now(), app)
     for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
         for permit in set(count.holders.get(owner, ())) - app.held_permits:
@@ -390,13 +389,11 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
     return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
 
-def free_slots_of_dead_owners(app: AppContext) -> Steps[Changed]:
+def free_slots_of_dead_owners(app: AppContext) -> Steps[None]:
     """Free the slots that dead or silent owners hold in limits."""
-    changed: Changed = []
     holders = yield Read(_read_holders)
     for owner in sorted((yield Read(lambda _: dead_among(app.ctx.store, holders - {app.ctx.store.owner})))):
-        changed += appended((yield Decision(partial(_free_slots, app, owner, app.ctx.now()))))
-    return changed
+        yield Decision(partial(_free_slots, app, owner, app.ctx.now()))
 
 
 def _read_holders(reader: Reader) -> set[int]:

@@ -86,6 +86,11 @@ def locate_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, int]:
     return {key: position for found in ranges for key, position in found.items()}
 
 
+def all_rows(reader: Reader, prefix: bytes) -> list[Row[Any]]:
+    """Read all rows with a prefix."""
+    return list(store.checked(store.scan_all(reader, prefix)))
+
+
 def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") -> list[Row[Any]]:
     """Read up to `limit` rows with a prefix, from the key `start`. The end is marked as in `Reader.scan`."""
     rows = reader.scan(max(start, prefix), store.prefix_end(prefix), limit)
@@ -94,8 +99,7 @@ def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") ->
 
 def read_handlers(reader: Reader) -> dict[str, HandlerRow]:
     """Read the saved handlers, by name."""
-    rows = store.checked(store.scan_all(reader, store.HANDLERS))
-    return {row.key[1:].decode(): decode_row(row, HandlerRow) for row in rows}
+    return {row.key[1:].decode(): decode_row(row, HandlerRow) for row in all_rows(reader, store.HANDLERS)}
 
 
 def find_handler(reader: Reader, name: str) -> HandlerRow:
@@ -235,10 +239,11 @@ def _unrecorded(
     if submission is None:
         return job
     source = submission.record
-    job = msgspec.structs.replace(job, parent=source.parent, parent_id=source.parent_id, root=source.root)
+    job = msgspec.structs.replace(
+        job, parent=source.parent, parent_id=source.parent_id, root=source.root, not_before=source.not_before
+    )
     if source.not_before:
-        due_at = source.not_before
-        return msgspec.structs.replace(job, status="waiting", reason="delay", due_at=due_at, not_before=due_at)
+        return msgspec.structs.replace(job, status="waiting", reason="delay", due_at=source.not_before)
     return job
 
 
@@ -369,13 +374,6 @@ def read_ancestor(reader: Reader, job: JobRecord) -> JobRecord | None:
     return ancestor
 
 
-def with_backlog(reader: Reader, streams: dict[str, str]) -> set[str]:
-    """Return the handlers that have operations after their cursors. `streams` maps handlers to their streams."""
-    wanted = [key for name, stream in streams.items() for key in backlog_keys(name, stream)]
-    rows = get_all(reader, wanted)
-    return {name for name, stream in streams.items() if has_backlog(*map(rows.get, backlog_keys(name, stream)))}
-
-
 def backlog_keys(handler: str, stream: str) -> tuple[bytes, bytes]:
     """Return the keys of the rows that `has_backlog` compares."""
     return store.STREAMS + stream.encode(), handler_cursor_key(handler)
@@ -395,8 +393,10 @@ def first_unfinished(reader: Reader, streams: dict[str, str]) -> dict[str, int]:
     `Decision`, a job that changes meanwhile may be missed.
     """
     positions: dict[str, list[int]] = {name: [] for name in streams}
-    for name in with_backlog(reader, streams):
-        positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, streams[name], 1), 1)]
+    ends = get_all(reader, [key for name, stream in streams.items() for key in backlog_keys(name, stream)])
+    for name, stream in streams.items():
+        if has_backlog(*map(ends.get, backlog_keys(name, stream))):
+            positions[name] += [row.record.operation for row in islice(unrecorded_jobs(reader, name, stream, 1), 1)]
     for status in records.UNFINISHED:
         start = prefix = keys.JOB_STATUSES + keys.name_key(status)
         limit = 1
@@ -461,8 +461,7 @@ def read_callers(reader: Reader, kind: str, encoded_key: bytes) -> Iterator[Row[
 
 def read_waiters(reader: Reader, topic: bytes) -> list[Row[JobRecord]]:
     """Read the jobs that wait for a topic."""
-    prefix = keys.waiters_prefix(topic)
-    return list(store.scan_valid(reader, prefix, store.prefix_end(prefix)))
+    return all_rows(reader, keys.waiters_prefix(topic))
 
 
 def info_of(row: Row[JobRecord]) -> JobInfo:

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, get_args
 
 from msgspec.structs import replace
 
+from journal._core.requests import Steps, unconfirmed
 from journal._format.records import ERASED, FINISHED, UNFINISHED, JobRecord, JobStatus, Place
 from journal._store import (
     Basis,
@@ -221,4 +222,8 @@ def appended(result: Receipt | Conflict) -> list[Row[Any]]:
     return rows
 
 
-Changed = list[Row[Any]]
+def sweep(duty: Steps[object]) -> Steps[list[Row[Any]]]:
+    """Run a background duty as `unconfirmed`, and return the records that it has appended."""
+    changed: list[Row[Any]] = []
+    yield from unconfirmed(duty, lambda receipt: changed.extend(appended(receipt)))
+    return changed

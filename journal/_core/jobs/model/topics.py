@@ -7,6 +7,8 @@ from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
+import msgspec
+
 from journal import _store as store
 from journal._core.jobs.model.reading import get_all, locate_all, read_calls, read_waiters
 from journal._core.jobs.model.states import notify, supersede
@@ -22,13 +24,12 @@ _ALL_ROWS: Final = 2**31 - 1
 IsInTime = Callable[[Row[Any]], bool]
 
 
-class Inbox:
+class Inbox(msgspec.Struct, eq=False):
     """The values of one job that have been read so far, and which of them its waits have taken."""
 
-    def __init__(self, job: bytes) -> None:
-        self._job = job
-        self._rows: dict[bytes, Row[MessageRecord]] = {}
-        self._taken_by: dict[bytes, int] = {}
+    job: bytes
+    _rows: dict[bytes, Row[MessageRecord]] = {}
+    _taken_by: dict[bytes, int] = {}
 
     def read(self, reader: Reader, name: str, is_in_time: IsInTime = lambda _: True) -> None:
         """Read the values of a name as far as the next one that `is_in_time`.
@@ -36,7 +37,7 @@ class Inbox:
         It reads as many at once as the job has taken, so that a long queue needs few reads.
         """
         used, count = self.used(), len(set(self._taken_by.values())) or 1
-        queued = _locate_values(reader, keys.events_prefix(self._job, name))
+        queued = _locate_values(reader, keys.events_prefix(self.job, name))
         unused = [key for key, position in queued.items() if position not in used]
         for start in range(0, len(unused), count):
             self.load(reader, unused[start : start + count])
@@ -46,7 +47,7 @@ class Inbox:
     def read_taken(self, reader: Reader) -> None:
         """Read the values that waits have taken, which a replay returns again."""
         if taken := set(self._taken_by.values()) - {0}:
-            queued = _locate_values(reader, keys.EVENTS + self._job)
+            queued = _locate_values(reader, keys.EVENTS + self.job)
             self.load(reader, [key for key, position in queued.items() if position in taken])
 
     def load(self, reader: Reader, wanted: list[bytes]) -> list[Row[MessageRecord]]:

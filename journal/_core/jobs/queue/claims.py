@@ -53,14 +53,14 @@ class Round(msgspec.Struct):
 
     Attributes:
         endings: The result of each write that recorded how a job has ended.
-        changed: All job records that the commit appended.
+        changed: All records that the commit appended.
         errors: The errors that kept some jobs from being claimed, or their endings from being recorded.
         has_progressed: Whether another round may achieve something at once.
     """
 
     claims: list[Claim] = []
     endings: list[Result] = []
-    changed: list[Row[JobRecord]] = []
+    changed: list[Row[Any]] = []
     errors: list[BaseException] = []
     has_progressed: bool = False
 
@@ -151,11 +151,9 @@ class Queue:
     def _survey(self, basis: Basis, reader: Reader) -> None:
         self.is_stale = False  # Another thread may call `invalidate` during the reads.
         # In this order, a job is found even if another worker fires its timer between the reads.
-        head, handlers, timers, ready, workers = store.read_together(
+        self._head, handlers, timers, ready, self._listed = store.read_together(
             reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
         )
-        self._head = head
-        self._listed = workers
         self._note_handlers(handlers)
         self._note_timer(timers)
         self._survey_lanes(ready, basis, reader)
@@ -499,8 +497,7 @@ class Queue:
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
                 writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
         write = combine([*writes, *cancellations[:1], *counts.writes()])  # Two might wake the same job.
-        write.answer = blocked, full
-        return write
+        return msgspec.structs.replace(write, answer=(blocked, full))
 
     def _cursors(self, now: int) -> Iterator[_Part]:
         for name, lanes in self._lanes.items():
@@ -511,9 +508,8 @@ class Queue:
                 yield _Part(write, partial(_note_cursor, backlog))
 
     def _note_results(self, outcome: Round, parts: list[_Part], results: list[Result]) -> None:
-        rows = [row for result in results if isinstance(result, Receipt) for row in appended(result)]
-        self.observe(rows)
-        outcome.changed = [row for row in rows if isinstance(row.record, JobRecord)]
+        outcome.changed = [row for result in results if isinstance(result, Receipt) for row in appended(result)]
+        self.observe(outcome.changed)
         advanced = [part.note(outcome, result) for part, result in zip(parts, results, strict=True)]
         errors = [result for result in results if isinstance(result, BaseException)]
         outcome.errors += errors

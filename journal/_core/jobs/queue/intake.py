@@ -277,7 +277,7 @@ def _debounce(
     writes, replaced = [], []
     for order, arrivals in groups.items():
         prefix = keys.ORDER_GROUPS + keys.name_key(handler) + order
-        queued = list(store.scan_valid(reader, prefix, store.prefix_end(prefix))) if order in busy else []
+        queued = reading.all_rows(reader, prefix) if order in busy else []
         burst = [NewJob(row) for row in queued if row.record.is_new] + arrivals
         replaced += burst[:-1]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Container
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -59,6 +60,7 @@ class Share(msgspec.Struct, frozen=True):
         return surplus[::-1]
 
 
+@dataclass(eq=False)
 class Lane:
     """The ready jobs of one handler that have the same `LaneKind` and assignee.
 
@@ -70,13 +72,12 @@ class Lane:
         basis: The states of the log from which `jobs` were read.
     """
 
-    def __init__(self, prefix: bytes, kind: LaneKind) -> None:
-        self.prefix = prefix
-        self.kind = kind
-        self.jobs: deque[Row[JobRecord]] = deque()
-        self.has_more = True
-        self.is_contended = False
-        self.basis: Basis = set()
+    prefix: bytes
+    kind: LaneKind
+    jobs: deque[Row[JobRecord]] = field(default_factory=deque)
+    has_more: bool = True
+    is_contended: bool = False
+    basis: Basis = field(default_factory=set)
 
     def forget(self) -> None:
         """Drop the cached jobs, so that they are read again."""
@@ -124,8 +125,7 @@ class Backlog(Lane):
     """
 
     def __init__(self, handler: HandlerSpec, monotonic: Callable[[], float]) -> None:
-        super().__init__(b"", LaneKind.NEW)
-        self.has_more = False
+        super().__init__(b"", LaneKind.NEW, has_more=False)
         self._handler = handler
         self._unrecorded: dict[int, None] = {}  # the positions of the operations, in order
         self._cursor = 0

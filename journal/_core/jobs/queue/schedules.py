@@ -34,9 +34,7 @@ from journal._store import (
     Receipt,
     Row,
     Write,
-    checked,
     identity_key,
-    scan_all,
 )
 from journal.errors import SequenceConflictError
 
@@ -181,7 +179,7 @@ def stream_of(name: str) -> str:
 
 def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:
     """Read the schedules whose handlers have not been retired, by name."""
-    records = [row.record for row in checked(scan_all(reader, keys.SCHEDULES))]
+    records = [row.record for row in reading.all_rows(reader, keys.SCHEDULES)]
     streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()} if records else {}
     return {record.name: record for record in records if streams.get(record.name) == stream_of(record.name)}
 
@@ -383,7 +381,7 @@ class Ticker:
 
 def _note_declarations(ctx: Context, declared: Container[str], now: int) -> Steps[None]:
     """Record which schedules no running release declares, and restart those that return after a day of that."""
-    rows = yield Read(lambda reader: list(checked(scan_all(reader, keys.SCHEDULES))))
+    rows = yield Read(partial(reading.all_rows, prefix=keys.SCHEDULES))
     elsewhere: set[str] = set()
     if any(row.record.name not in declared and not row.record.is_dropped for row in rows):
         workers = yield Read(lambda _: reading.read_workers(ctx.store))

@@ -18,7 +18,7 @@ from journal._core.jobs.limits import permits
 from journal._core.jobs.limits.limits import review_counts
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
-from journal._core.jobs.model.states import supersede
+from journal._core.jobs.model.states import supersede, sweep
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, Failure, is_permanent
 from journal._core.jobs.running.reuse import despite_retention
@@ -74,8 +74,8 @@ def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps
         if count and not callers:
             yield from permit.keep_place(count)
         if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
-            changed = yield from permits.free_slots_of_dead_owners(app)
-            changed += yield from review_counts(app, [count])
+            changed = yield from sweep(permits.free_slots_of_dead_owners(app))
+            changed += yield from sweep(review_counts(app, [count]))
             if changed:
                 app.on_change()
                 continue

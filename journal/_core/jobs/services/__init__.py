@@ -6,7 +6,7 @@
     deployments  applies changed or removed limits and effects to the jobs that wait for them
     lookups      finds the effects that a worker has to look up or resend
 
-A duty is a generator that handles a bounded batch, and returns the records that it has written. To add one, add a module
-here, and a line to `Services.listing` in `journal.app.worker.services`. That list shows everything that a worker does
-besides running jobs, and how often.
+A duty is a generator that handles a bounded batch. It runs under `states.sweep`, so the worker sees what it has written.
+To add one, add a module here, and a line to `Services.listing` in `journal.app.worker.services`. That list shows
+everything that a worker does besides running jobs, and how often.
 """

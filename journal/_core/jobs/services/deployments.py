@@ -6,13 +6,15 @@ from collections.abc import Collection, Container
 from functools import partial
 from itertools import islice
 
+from msgspec.structs import replace
+
 from journal import _store as store
 from journal._core.jobs.limits.limits import LimitState, LimitStates
 from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
 from journal._core.jobs.model.reading import first_rows
-from journal._core.jobs.model.states import Changed, appended, change, combine
+from journal._core.jobs.model.states import change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import Topic
@@ -39,7 +41,7 @@ def find_neglected(app: AppContext, start: bytes) -> Steps[tuple[list[bytes], by
     return neglected, rows[-1].key + b"\x00"
 
 
-def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
+def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[None]:
     """Wake the jobs of `handlers` that wait for a limit or a paused effect which a deployment has removed.
 
     It counts as removed if neither this app nor any live worker declares the effect, or uses the limit in the same
@@ -47,22 +49,19 @@ def wake_stranded(app: AppContext, handlers: Container[str]) -> Steps[Changed]:
     """
     held = [topic for topic in (yield Read(_held_topics)) if not _is_declared(topic, app.declared)]
     if not held:
-        return []
+        return
     for worker in (yield Read(lambda _: reading.read_workers(app.ctx.store))).values():
         held = [topic for topic in held if not _is_declared(topic, worker.declared)]
-    changed: Changed = []
     for topic in held:
         start: bytes | None = b""
         while start is not None:
             receipt = yield Decision(partial(_wake_page, topic, start, handlers, app.ctx.now()))
-            changed += appended(receipt)
             start = receipt.write.answer
-    return changed
 
 
 def _held_topics(reader: Reader) -> list[bytes]:
     """Return the topics of the counts that have waiters, and of the paused effects."""
-    counts = [row.record.count for row in store.scan_valid(reader, keys.SATURATED, prefix_end(keys.SATURATED))]
+    counts = [row.record.count for row in reading.all_rows(reader, keys.SATURATED)]
     effects = [row.record.name for row in read_pauses(reader) if row.record.kind == "effect"]
     return [Topic.LIMIT + count for count in counts] + [Topic.RESUMPTION + name.encode() for name in effects]
 
@@ -81,8 +80,7 @@ def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, r
     rows = first_rows(reader, prefix, PAGE_RECORDS, start)
     if rows:
         write = combine(change(row, "wake", now) for row in rows if row.record.handler in handlers)
-        write.answer = rows[-1].key + b"\x00"
-        return write
+        return replace(write, answer=rows[-1].key + b"\x00")
     counts = LimitStates(reader, now)
     if topic.startswith(Topic.LIMIT):
         (count,) = counts.load([topic[1:]])
@@ -90,7 +88,7 @@ def _wake_page(topic: bytes, start: bytes, handlers: Container[str], now: int, r
     return combine(counts.writes())
 
 
-def unassign(ctx: Context, lane: bytes) -> Steps[Changed]:
+def unassign(ctx: Context, lane: bytes) -> Steps[None]:
     """Let any worker claim the jobs of a lane whose worker has stopped."""
     rows = yield Read(partial(first_rows, prefix=lane, limit=PAGE_RECORDS))
-    return appended((yield combine(change(row, "unassign", ctx.now(), assignee=0) for row in rows)))
+    yield combine(change(row, "unassign", ctx.now(), assignee=0) for row in rows)

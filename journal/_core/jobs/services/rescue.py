@@ -4,27 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from journal import _store as store
 from journal._core.jobs.changes import endings
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
-from journal._core.jobs.model.states import Changed, appended, claim_position
+from journal._core.jobs.model.states import claim_position
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
 from journal._format.records import JobRecord
-from journal._store import prefix_end
 from recovery.retry import Retry
 
 
 def rescue(
     app: AppContext, handlers: Mapping[str, HandlerSpec], executing: Mapping[int, Container[int]]
-) -> Steps[Changed]:
+) -> Steps[None]:
     """Release or park the jobs that are claimed but no longer running.
 
     Their owner is dead or silent, or `executing` has that owner but not the position of the claim.
     """
-    changed: Changed = []
-    rows = yield Read(lambda reader: list(store.scan_valid(reader, keys.CLAIMS, prefix_end(keys.CLAIMS))))
+    rows = yield Read(lambda reader: reading.all_rows(reader, keys.CLAIMS))
     dead = yield Read(
         lambda _: reading.dead_among(app.ctx.store, {row.record.owner for row in rows} - executing.keys())
     )
@@ -39,5 +36,4 @@ def rescue(
             ending = endings.death(job, retry, "the process died during the job")
         else:
             continue
-        changed += appended((yield endings.end_execution(app, row, ending, app.ctx.now())))
-    return changed
+        yield endings.end_execution(app, row, ending, app.ctx.now())

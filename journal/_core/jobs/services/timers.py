@@ -10,7 +10,7 @@ from journal._core.jobs.changes import endings
 from journal._core.jobs.limits.limits import check_counts
 from journal._core.jobs.model import topics
 from journal._core.jobs.model.declarations import AppContext
-from journal._core.jobs.model.states import Changed, appended, change, combine
+from journal._core.jobs.model.states import change, combine
 from journal._core.jobs.running.history import History
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
@@ -19,31 +19,30 @@ from journal._format.records import JobRecord, LimitRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64, prefix_end
 
 
-def fire_timers(app: AppContext) -> Steps[Changed]:
+def fire_timers(app: AppContext) -> Steps[None]:
     """Act on the first timers that are due. That needs no application code, so any worker does it for all handlers."""
     now = app.ctx.now()
     rows = yield Read(
         lambda reader: list(islice(store.scan_valid(reader, TIMERS, TIMERS + pack_u64(now + 1)), PAGE_RECORDS))
     )
-    changed, writes, counts = [], [], []
+    writes, counts = [], []
     for row in rows:
         record = row.record
         if isinstance(record, LimitRecord):
             counts.append(record.count)
         elif record.place == "holding":
-            changed += appended((yield Decision(partial(_release_order, row, now))))
+            yield Decision(partial(_release_order, row, now))
         elif record.place == "checking" and (record.due_at is None or record.due_at > now):
-            changed += yield from _check_sources(row, now)
+            yield from _check_sources(row, now)
         elif record.place == "behind":
             writes.append(change(row, "wake", now))
         else:
             ready = {"ready_at": record.due_at, "ready_after": row.position}
             writes.append(change(row, "fire", now, topics=(), gather=None, **ready))
     if writes:
-        changed += appended((yield combine(writes)))
+        yield combine(writes)
     if counts:
-        changed += yield from check_counts(app, counts)
-    return changed
+        yield check_counts(app, counts)
 
 
 def _release_order(row: Row[JobRecord], at: int, reader: Reader, _: object) -> Write:
@@ -51,18 +50,19 @@ def _release_order(row: Row[JobRecord], at: int, reader: Reader, _: object) -> W
     return combine([released, *endings.release_next(reader, row, at)])
 
 
-def _check_sources(row: Row[JobRecord], now: int) -> Steps[Changed]:
+def _check_sources(row: Row[JobRecord], now: int) -> Steps[None]:
     """Wake a job whose `wait_all` is over. Otherwise make it wait for the next source, without running its handler."""
     topic, used = yield Read(partial(_find_missing_source, job=row.record))
-    if topic is None:
-        return appended((yield change(row, "wake", now)))
 
     def decide(reader: Reader, _: object) -> Write:
         if topics.has_changed(reader, keys.key_of(row.record), [topic], used):
             return Write()  # The timer stays due.
         return combine([change(row, "watch", now, topics=(topic,)), topics.watch([topic])])
 
-    return appended((yield Decision(decide)))
+    if topic is None:
+        yield change(row, "wake", now)
+    else:
+        yield Decision(decide)
 
 
 def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, frozenset[int]]:

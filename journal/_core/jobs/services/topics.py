@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -14,7 +15,7 @@ from journal._core.jobs.changes import cancelling
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.reading import first_rows
-from journal._core.jobs.model.states import Changed, appended, change, combine
+from journal._core.jobs.model.states import change, combine
 from journal._core.jobs.queue import intake
 from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
@@ -27,6 +28,7 @@ _DECODED_JOBS_MAX: Final = 64
 POLLED_TOPICS: Final = WAITERS + b"a"
 
 
+@dataclass(eq=False)
 class TopicPoller:
     """Checks the topics that no commit announces. All jobs with one topic are checked by looking at the first.
 
@@ -34,97 +36,90 @@ class TopicPoller:
     `walks` has the cancellations of descendants that the next `poll` continues, by the key of the marked job.
     """
 
-    def __init__(self, app: AppContext, handlers: Mapping[str, HandlerSpec], worker: int, *, repeats: bool) -> None:
-        self._app = app
-        self._ctx = app.ctx
-        self._handlers = handlers
-        self._worker = worker
-        self._repeats = repeats
-        self.walks: dict[bytes, cancelling.Walk] = {}
-        self._decoded_through: dict[str, bytes] = {}
+    app: AppContext
+    handlers: Mapping[str, HandlerSpec]
+    worker: int
+    repeats: bool
+    walks: dict[bytes, cancelling.Walk] = field(default_factory=dict)
+    _decoded_through: dict[str, bytes] = field(default_factory=dict)
 
-    def poll(self) -> Steps[Changed]:
+    def poll(self) -> Steps[None]:
         """Wake the first jobs of each topic that has changed."""
-        changed: Changed = []
         start = POLLED_TOPICS
         walks, self.walks = self.walks, {}
         while rows := (yield Read(partial(first_rows, prefix=WAITERS, limit=1, start=start))):
             prefix = rows[0].key[: keys.TOPIC_PREFIX_BYTES]
             (topic,) = (topic for topic in keys.topics_of(rows[0].record) if keys.waiters_prefix(topic) == prefix)
-            changed += yield from self._check(Topic(topic[:1]), topic[1:], prefix, rows[0].record, walks)
+            yield from self._check(Topic(topic[:1]), topic[1:], prefix, rows[0].record, walks)
             start = prefix_end(prefix)
-        return changed
 
     def _check(
         self, kind: Topic, subject: bytes, prefix: bytes, first: JobRecord, walks: dict[bytes, cancelling.Walk]
-    ) -> Steps[Changed]:
+    ) -> Steps[None]:
         match kind:
             case Topic.END_OF_ATTEMPT:
                 state = yield Read(partial(read_effect, encoded_key=subject))
-                if state is None or (yield from running_owner(self._ctx, state)) is None:
-                    return (yield from self._wake(prefix))
+                if state is None or (yield from running_owner(self.app.ctx, state)) is None:
+                    yield from self._wake(prefix)
             case Topic.CONFIRMATION:
                 mark = yield Read(store.read_restored)
                 if mark is None or mark.confirmed_at:
-                    return (yield from self._wake(prefix))
+                    yield from self._wake(prefix)
             case Topic.RESUMPTION:
                 if not (yield Read(lambda reader: reader.get([keys.pause_key("effect", subject.decode())])))[0]:
-                    return (yield from self._wake(prefix))
+                    yield from self._wake(prefix)
             case Topic.SETTLEMENT:
                 if not may_still_happen((yield Read(partial(read_effect, encoded_key=subject)))):
-                    return (yield from self._note_settled(prefix, kind + subject))
+                    yield from self._note_settled(prefix, kind + subject)
             case Topic.DESCENDANTS:
-                walk = walks.get(subject) or cancelling.Walk(self._ctx, first)
+                walk = walks.get(subject) or cancelling.Walk(self.app.ctx, first)
                 yield from walk.advance()
                 if not walk.is_done:
                     self.walks[subject] = walk
-            case Topic.DECLARATION if first.handler in self._handlers and self._app.declared.issuperset(
+            case Topic.DECLARATION if first.handler in self.handlers and self.app.declared.issuperset(
                 first.required_declarations
             ):
-                return (yield from self._wake(prefix, assignee=self._worker))
-            case Topic.NEW_PROCESS if first.handler in self._handlers:
-                end = prefix + pack_u64(self._app.opened_after + 1)
-                return (yield from self._wake(prefix, end, assignee=self._worker))
-            case Topic.DECODING if first.handler in self._handlers:
-                return (yield from self._wake_decodable(self._handlers[first.handler], prefix))
-        return []
+                yield from self._wake(prefix, assignee=self.worker)
+            case Topic.NEW_PROCESS if first.handler in self.handlers:
+                end = prefix + pack_u64(self.app.opened_after + 1)
+                yield from self._wake(prefix, end, assignee=self.worker)
+            case Topic.DECODING if first.handler in self.handlers:
+                yield from self._wake_decodable(self.handlers[first.handler], prefix)
 
-    def _wake(self, prefix: bytes, end: bytes = b"", assignee: int = 0) -> Steps[Changed]:
+    def _wake(self, prefix: bytes, end: bytes = b"", assignee: int = 0) -> Steps[None]:
         end = end or prefix_end(prefix)
         rows = yield Read(lambda reader: list(islice(store.scan_valid(reader, prefix, end), PAGE_RECORDS)))
-        return (yield from self._wake_jobs(rows, assignee))
+        yield from self._wake_jobs(rows, assignee)
 
-    def _wake_jobs(self, rows: list[Row[JobRecord]], assignee: int) -> Steps[Changed]:
-        if not rows:
-            return []
-        now = self._ctx.now()
-        return appended((yield combine(change(row, "wake", now, assignee=assignee) for row in rows)))
+    def _wake_jobs(self, rows: list[Row[JobRecord]], assignee: int) -> Steps[None]:
+        if rows:
+            now = self.app.ctx.now()
+            yield combine(change(row, "wake", now, assignee=assignee) for row in rows)
 
-    def _note_settled(self, prefix: bytes, topic: bytes) -> Steps[Changed]:
+    def _note_settled(self, prefix: bytes, topic: bytes) -> Steps[None]:
         """Remove an effect from those for which finished jobs hold their groups. After the last, the timer is due."""
-        now, writes = self._ctx.now(), []
+        now, writes = self.app.ctx.now(), []
         for row in (yield Read(partial(first_rows, prefix=prefix, limit=PAGE_RECORDS))):
             remaining = tuple(other for other in row.record.topics if other != topic)
             writes.append(change(row, "settle", now, topics=remaining, due_at=row.record.due_at if remaining else now))
-        return appended((yield combine(writes)))
+        yield combine(writes)
 
-    def _wake_decodable(self, handler: HandlerSpec, prefix: bytes) -> Steps[Changed]:
+    def _wake_decodable(self, handler: HandlerSpec, prefix: bytes) -> Steps[None]:
         """Wake the jobs that were parked as `invalid-operation`, but would get further with this worker's code.
 
         A background worker checks one batch per call, over and over. `App.recover` checks each job once.
         """
-        changed: Changed = []
         while True:
             start = self._decoded_through.get(handler.name, b"")
             rows = yield Read(partial(first_rows, prefix=prefix, limit=_DECODED_JOBS_MAX, start=start))
             if not rows:
-                if self._repeats:
+                if self.repeats:
                     self._decoded_through.pop(handler.name, None)
-                return changed
+                return
             self._decoded_through[handler.name] = rows[-1].key + b"\x00"
             payloads = yield Read(partial(reading.read_payloads, jobs=rows))
             pairs = zip(rows, payloads, strict=True)
-            fitting = [row for row, payload in pairs if intake.find_error(self._ctx, handler, row, payload) is None]
-            changed += yield from self._wake_jobs(fitting, self._worker)
-            if self._repeats:
-                return changed
+            fitting = [row for row, payload in pairs if intake.find_error(self.app.ctx, handler, row, payload) is None]
+            yield from self._wake_jobs(fitting, self.worker)
+            if self.repeats:
+                return

@@ -87,7 +87,7 @@ class AppProcess(Process):
     def next_at(self) -> float:
         """Return the time of the worker's next timer or tick, by the wall clock."""
         workers: Any = self.app._opener.workers
-        return min((worker._state.duties.next_at() / SECOND for worker in workers), default=math.inf)
+        return min((worker._services.next_at() / SECOND for worker in workers), default=math.inf)
 
     def kill(self) -> None:
         super().kill()
