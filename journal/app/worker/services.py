@@ -169,9 +169,8 @@ class Services:
 
     def admit(self) -> bool:
         """Record the new jobs of the handlers that have an order or a priority."""
-        changed = self.session.run(self.queue.admit()) if self.queue.needs_intake() else []
-        self._note(changed)
-        return bool(changed or self.queue.unadmitted)
+        has_changed = self.queue.needs_intake() and self._sweep(self.queue.admit())
+        return has_changed or bool(self.queue.unadmitted)
 
     def fire_timers(self) -> bool:
         """Make the jobs ready whose deadlines have passed, or whose limits have room again."""

@@ -280,18 +280,13 @@ class Queue:
         self._read_submitted(1)
         return bool(self.unadmitted)
 
-    def admit(self) -> Steps[list[Row[Any]]]:
-        """Run the intake for one page of the next handler that needs it. Return the records that were written.
-
-        Call this only if `needs_intake` returns true.
-        """
+    def admit(self) -> Steps[None]:
+        """Run the intake for one page of the next handler that needs it. Call this only if `needs_intake`."""
         name = next(iter(self.unadmitted))
         position = self.unadmitted.pop(name)
         progress = yield from intake.admit(self._app.ctx, self.handlers[name])
         if progress.has_more:
             self.unadmitted[name] = position if progress.through < position else 0
-        self.observe(progress.changed)
-        return progress.changed
 
     def _read_submitted(self, position: int) -> None:
         """Note the streams that this process has appended to. `position` is as in `unadmitted`."""

@@ -15,13 +15,13 @@ from journal._core.jobs.limits.limits import LimitStates, counts_for
 from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import Debounce, HandlerSpec
-from journal._core.jobs.model.states import appended, change, combine
+from journal._core.jobs.model.states import change, combine
 from journal._core.jobs.queue import schedules
 from journal._core.log.streams import read_stream
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys, records
 from journal._format.records import CursorRow, HandlerRow, JobRecord, Labels
-from journal._store import PAGE_RECORDS, Basis, Decision, Reader, Row, Write
+from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write
 from journal._support.redaction import error_text
 from journal._support.sizes import KEY_BYTES_MAX, LABELS_MAX
 
@@ -42,9 +42,8 @@ class NewJob(msgspec.Struct):
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """The result of `admit`: the records that it wrote, and the position of the last operation that it has read."""
+    """The result of `admit`: the position of the last operation that it has read."""
 
-    changed: list[Row[Any]]
     through: int
     has_more: bool
 
@@ -214,15 +213,14 @@ def join_schedule_group(reader: Reader, job: NewJob, at: int) -> Write:
 
 
 def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
-    """Record one page of the jobs after a handler's cursor, and move the cursor."""
-    basis: Basis = set()
+    """Record one page of the jobs after a handler's cursor, and move the cursor. Run this under `sweep`."""
     # Every payload is needed here. Reading them with the page bounds its size.
     read = partial(
         reading.read_backlog, handler=handler.name, stream=handler.stream, limit=PAGE_RECORDS, may_omit=False
     )
-    page: reading.BacklogPage = yield Read(read, basis=basis)
+    page: reading.BacklogPage = yield Read(read)
     rows = [row for row in page.jobs if row.record.order is None and row.record.status not in records.FINISHED]
-    payloads = yield Read(partial(reading.read_payloads, jobs=rows), basis=basis)
+    payloads = yield Read(partial(reading.read_payloads, jobs=rows))
 
     now, through = ctx.now(), page.through
     jobs, obstacle = [], []
@@ -238,16 +236,16 @@ def admit(ctx: Context, handler: HandlerSpec) -> Steps[Progress]:
         jobs[-1].fields["order"] = order
     has_more = through == page.through and not page.is_last
     if not jobs and not obstacle and through <= page.cursor:
-        return Progress([], page.through, has_more)
+        return Progress(page.through, has_more)
 
     def decide(reader: Reader, _: object) -> Write:
         writes = _place(reader, handler, jobs, now)
-        return combine([*writes, *obstacle, save_cursor(handler, through, now), Write(basis=basis)])
+        return combine([*writes, *obstacle, save_cursor(handler, through, now)])
 
     result = yield Decision(decide)
     if isinstance(result, store.Conflict):
-        return Progress([], page.cursor, has_more=True)
-    return Progress(appended(result), page.through, has_more)
+        return Progress(page.cursor, has_more=True)
+    return Progress(page.through, has_more)
 
 
 def _place(reader: Reader, handler: HandlerSpec, jobs: list[NewJob], at: int) -> list[Write]:

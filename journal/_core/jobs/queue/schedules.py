@@ -187,8 +187,6 @@ def read_schedules(reader: Reader) -> dict[str, ScheduleRecord]:
 def register(ctx: Context, handlers: Collection[HandlerSpec]) -> Steps[dict[str, int]]:
     """Save the new schedules. Return the time after which each has ticks, by name. Only a `Ticker` changes a schedule."""
     specs = {handler.name: handler.schedule for handler in handlers if handler.schedule}
-    if not specs:
-        return {}
     decide = partial(_registration, specs, ctx.now())
     write = yield Read(partial(decide, _=None))
     if write.records:
