@@ -298,7 +298,7 @@ class Reader(Protocol):
 
 
 class Store(Reader, Protocol):
-    """An open store. Threads may share it, but only one at a time calls `commit`.
+    """An open store. Threads may share it, but only one at a time calls `commit`. A store inherits the defaults.
 
     Attributes:
         location: A path or URL without credentials.
@@ -312,7 +312,7 @@ class Store(Reader, Protocol):
     journal_id: str
     owner: int
     is_restored: bool
-    is_remote: bool
+    is_remote: bool = False
     closed_reason: str | None
 
     @property
@@ -321,6 +321,7 @@ class Store(Reader, Protocol):
 
     def peek(self, key: bytes) -> Row | None:
         """Return an index row if it is available without waiting. `None` does not prove that it is absent."""
+        return None
 
     def unconfirmed(self, basis: Basis) -> Reader:
         """Return a reader that may see commits before they are durable, which saves a remote store a flush.
@@ -328,6 +329,7 @@ class Store(Reader, Protocol):
         Each read adds the state that it saw to `basis`. Use the results only to choose a write with that basis.
         A basis covers the records of the log. A write that depends on a data row must also guard that row.
         """
+        return self
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         """Apply writes in order, and set the result of each once the commit is durable.
@@ -345,12 +347,15 @@ class Store(Reader, Protocol):
 
     def owner_statuses(self, wanted: Collection[int]) -> dict[int, OwnerStatus | None]:
         """Act like `owner_status` for several owners. A remote store needs one round trip for all of them."""
+        return {owner: self.owner_status(owner) for owner in wanted}
 
     def is_full(self) -> bool:
         """Return whether this handle's last new work was refused for lack of space, or a local disk is full."""
+        return False
 
     def in_transaction(self) -> bool:
         """Return whether the calling thread is inside a transaction of this store, as a signal handler can be."""
+        return False
 
     def close(self, *, linger: bool = False) -> None:
         """Close the store. With `linger`, other processes see its owner as alive until `close` is called again."""

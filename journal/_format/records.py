@@ -651,6 +651,11 @@ def is_erased(record: LogRecord) -> bool:
     return getattr(record, CONTENT_FIELDS.get(type(record), ""), None) == ERASED
 
 
+def first_position(position: int, record: object) -> int:
+    """Return the first position that a record covers. Only a `PrunedRecord` can cover more than its own."""
+    return record.first if isinstance(record, PrunedRecord) else position
+
+
 def kind_of(record: LogRecord) -> str:
     """Return the value of `LogEntry.kind`."""
     return "durability/park" if type(record) is JobRecord and record.status == "parked" else KINDS[type(record)]

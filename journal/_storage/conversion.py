@@ -116,10 +116,7 @@ def rechain(journal_id: str, pages: Iterable[list[LogItem]]) -> Iterator[list[Lo
     for page in pages:
         converted: list[LogItem] = []
         for position, record, body, stored in page:
-            first = position
-            if isinstance(record, records.PrunedRecord):
-                first = record.first
-            if first != last + 1:
+            if records.first_position(position, record) != last + 1:
                 raise CorruptRecordError(last + 1, _store.MISSING)
             if not follows(old_link, position, record, body, stored):
                 raise CorruptRecordError(position, "its digest does not follow from the previous record")

@@ -3,38 +3,50 @@
 from __future__ import annotations
 
 import bisect
-import contextlib
 import os
 import secrets
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar, cast
 
 import msgspec
 
 from journal import _store
-from journal._format.records import LogRecord, OperationRecord, PrunedRecord
+from journal._format.records import LogRecord, OperationRecord
 from journal._format.tables import index_changes
-from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
+from journal._storage.rewrites import Rewrites, read_plan
 from journal.errors import JournalClosedError
 from journal.values import Finding
 
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 
-class MemoryStore:
+
+def _atomic(method: _Method) -> _Method:
+    """Make a method of `MemoryStore` hold the store's lock, and raise `JournalClosedError` if the store is closed."""
+
+    def locked(store: MemoryStore, *arguments: Any, **options: Any) -> Any:
+        if store.closed_reason is not None:
+            raise JournalClosedError(store.location)
+        with store.lock:
+            return method(store, *arguments, **options)
+
+    return cast("_Method", locked)
+
+
+class MemoryStore(_store.Store):
     """Implements `Store` and `Maintenance`, which document the methods."""
 
     location = ":memory:"
-    is_remote = False
+    restored_at = 0
 
     def __init__(self) -> None:
         self.journal_id = secrets.token_hex(16)
         self.owner = 1
         self.is_restored = False
-        self.restored_at = 0
         self.closed_reason: str | None = None
-        self._lock = threading.RLock()
+        self.lock = threading.RLock()
         self._log: list[Any] = []
         """The records in order. A run of pruned records is `None` before its last position."""
         self._rows: dict[bytes, tuple[int, bytes | None]] = {}
@@ -43,67 +55,60 @@ class MemoryStore:
         self._operations: defaultdict[str | None, list[int]] = defaultdict(list)
         """The positions of each stream's operations, and under `None` those of all streams."""
 
-    @contextlib.contextmanager
-    def _snapshot(self) -> Iterator[None]:
-        if self.closed_reason is not None:
-            raise JournalClosedError(self.location)
-        with self._lock:
-            yield
-
+    @_atomic
     def head(self) -> int:
-        with self._snapshot():
-            return len(self._log)
+        return len(self._log)
 
+    @_atomic
     def get(self, keys: Sequence[bytes]) -> list[_store.Row | None]:
-        with self._snapshot():
-            return [self._row(key) if key in self._rows else None for key in keys]
+        return [self._row(key) if key in self._rows else None for key in keys]
 
     def peek(self, key: bytes) -> _store.Row | None:
         return self.get([key])[0]
 
+    @_atomic
     def scan(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
-        with self._snapshot():
-            first = bisect.bisect_left(self._sorted_keys, start)
-            rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
-            return _store.LastPage(rows) if len(rows) < limit else rows
+        first = bisect.bisect_left(self._sorted_keys, start)
+        rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
+        return _store.LastPage(rows) if len(rows) < limit else rows
 
+    @_atomic
     def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_store.Row]:
-        with self._snapshot():
-            stop = bisect.bisect_left(self._sorted_keys, end)
-            return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
+        stop = bisect.bisect_left(self._sorted_keys, end)
+        return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
 
+    @_atomic
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
-        with self._snapshot():
-            return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
+        return [_store.Row(b"", *entry) for entry in islice(self._records(after), limit)]
 
+    @_atomic
     def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
-        with self._snapshot():
-            return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
+        return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
 
+    @_atomic
     def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
-        with self._snapshot():
-            return [_store.Row(b"", *next(self._records(position - 1))) for position in positions]
+        return [_store.Row(b"", *next(self._records(position - 1))) for position in positions]
 
     def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
         for index in range(after, len(self._log)):
             if self._log[index] is not None:
                 yield index + 1, self._log[index]
 
+    @_atomic
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False
     ) -> _store.OperationPage:
-        with self._snapshot():
-            positions = self._operations.get(stream, [])
-            first = bisect.bisect_right(positions, after)
-            page = positions[first : first + limit]
-            operations = [_store.operation_json(position, self._log[position - 1]) for position in page]
-            return _store.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
+        positions = self._operations.get(stream, [])
+        first = bisect.bisect_right(positions, after)
+        page = positions[first : first + limit]
+        operations = [_store.operation_json(position, self._log[position - 1]) for position in page]
+        return _store.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
 
+    @_atomic
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
-        with self._snapshot():
-            positions = self._operations.get(stream, [])
-            count = bisect.bisect_right(positions, through) - skip
-            return positions[count - 1] if count > 0 else 0
+        positions = self._operations.get(stream, [])
+        count = bisect.bisect_right(positions, through) - skip
+        return positions[count - 1] if count > 0 else 0
 
     def commit(self, take: Callable[[], Sequence[_store.Pending]], deadline: float) -> None:
         cache: dict[Any, Any] = {}
@@ -114,9 +119,9 @@ class MemoryStore:
             except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
                 pending.result = error
             else:
-                with self._snapshot():
-                    pending.result = self._apply(write)
+                pending.result = self._apply(write)
 
+    @_atomic
     def _apply(self, write: _store.Write) -> _store.Receipt | _store.Conflict:
         conflict = _store.Conflict.of(write, self.get(list(write.guards)))
         if conflict.failed(write.guards):
@@ -133,9 +138,7 @@ class MemoryStore:
         return _store.Receipt(write, first, sequence)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
-        rows = self.read_records([each for each in affected_positions(rewrites) if 0 < each <= len(self._log)])
-        stored = {row.position: row.record for row in rows if isinstance(row.record, PrunedRecord)}
-        plan = plan_rewrites(rewrites, stored, len(self._log))
+        plan = read_plan(self, rewrites, len(self._log))
         for position in [*plan.records, *plan.removed]:
             old, new = self._log[position - 1], plan.records.get(position)
             self._log[position - 1] = new
@@ -181,40 +184,30 @@ class MemoryStore:
         if self._rows.pop(key, None):
             del self._sorted_keys[bisect.bisect_left(self._sorted_keys, key)]
 
-    def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
-        return self
-
-    def owner_statuses(self, wanted: Collection[int]) -> dict[int, _store.OwnerStatus | None]:
-        return {owner: self.owner_status(owner) for owner in wanted}
-
     def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         return _store.OwnerStatus(os.getpid()) if owner == self.owner else None
-
-    def is_full(self) -> bool:
-        return False
-
-    def in_transaction(self) -> bool:
-        return False
 
     def close(self, *, linger: bool = False) -> None:
         self.closed_reason = _store.CLOSED
 
+    @_atomic
     def count(self, prefix: bytes) -> int:
-        with self._snapshot():
-            keys = self._sorted_keys
-            return bisect.bisect_left(keys, _store.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
+        keys = self._sorted_keys
+        return bisect.bisect_left(keys, _store.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
 
     def sizes(self) -> tuple[int, int, int]:
         return 0, 0, 0
 
+    @_atomic
     def verify(self) -> Iterator[Finding]:
-        with self._snapshot():
-            log = dict(self._records(0))
-            actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
+        log = dict(self._records(0))
+        actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
         current = log.keys() - {_store.superseded(*entry) for entry in log.items()}
         expected = {(key, position) for position in current for key in _store.index_keys(log[position])}
-        for key, position in sorted(expected ^ actual):
-            yield Finding(_store.INDEX_TABLES[key[:1]], position, "the index does not match the log")
+        return (
+            Finding(_store.INDEX_TABLES[key[:1]], position, "the index does not match the log")
+            for key, position in sorted(expected ^ actual)
+        )
 
     def backup(self, directory: str) -> NoReturn:
         raise TypeError("an in-memory journal cannot be backed up; open a journal in a directory")

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._format.records import LogRecord, PrunedRecord
-from journal._store import index_keys
+from journal._store import Reader, index_keys
 
 Rewrites = Sequence[tuple[int, LogRecord]]
 
@@ -30,6 +30,14 @@ class RewritePlan(msgspec.Struct, frozen=True):
     records: dict[int, LogRecord] = {}
     removed: list[int] = []
     rows: dict[bytes, int] = {}
+
+
+def read_plan(reader: Reader, rewrites: Rewrites, head: int) -> RewritePlan:
+    """Call `plan_rewrites` with the pruned records of a local store, whose log ends at `head`."""
+    positions = [position for position in affected_positions(rewrites) if 0 < position <= head]
+    # A read of several records may end early.
+    rows = (row for position in positions for row in reader.read_records([position]))
+    return plan_rewrites(rewrites, {row.position: row.record for row in rows if type(row.record) is PrunedRecord}, head)
 
 
 def affected_positions(rewrites: Rewrites) -> list[int]:

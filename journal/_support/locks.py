@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import errno
 import os
 import struct
 import sys
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -99,41 +99,24 @@ def is_locked(descriptor: int, offset: int, count: int = 1) -> bool:
 
 
 class FileLock:
-    """An exclusive lock on a writable file, independent of byte locks.
-
-    `acquire()` raises `BlockingIOError` if the lock is held. `probe_first_byte()` returns `FIRST_BYTE_FREE` unless
-    another open file has a lock on that byte.
-    """
-
-    FIRST_BYTE_FREE: object = False
-    if sys.platform == "linux":
-        FIRST_BYTE_FREE = _FLOCK.pack(UNLOCKED, os.SEEK_SET, 0, 1, 0)
+    """An exclusive lock on a writable file, independent of byte locks. On macOS, `flock` would conflict with those."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+        self.release: Callable[[], object] = partial(lock_byte, descriptor, _FILE_LOCK_OFFSET, UNLOCKED)
         if sys.platform == "linux":
-            # Every commit calls these, and partials are cheaper than methods.
-            self.acquire = partial(fcntl.flock, descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             self.release = partial(fcntl.flock, descriptor, fcntl.LOCK_UN)
-            request = _FLOCK.pack(EXCLUSIVE, os.SEEK_SET, 0, 1, 0)
-            self.probe_first_byte = partial(fcntl.fcntl, descriptor, _OFD_GETLK, request)
-        else:
-            # On macOS, `flock` conflicts with byte locks.
-            def acquire() -> None:
-                if not lock_byte(descriptor, _FILE_LOCK_OFFSET, EXCLUSIVE):
-                    raise BlockingIOError(errno.EAGAIN, "the file is locked")
-
-            self.acquire = acquire
-            self.release = partial(lock_byte, descriptor, _FILE_LOCK_OFFSET, UNLOCKED)
-            self.probe_first_byte = partial(is_locked, descriptor, 0)
 
     def try_acquire(self) -> bool:
         """Take the lock if it is free, and return whether it was."""
-        try:
-            self.acquire()
-        except BlockingIOError:
-            return False
-        return True
+        if sys.platform == "linux":
+            try:
+                fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return False
+            return True
+        else:
+            return lock_byte(self._descriptor, _FILE_LOCK_OFFSET, EXCLUSIVE)
 
     def holder(self) -> int | None:
         """Return the PID that holds the lock, if it is visible."""

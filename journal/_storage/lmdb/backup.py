@@ -20,7 +20,7 @@ from journal._storage.lmdb import pages, paths, verify
 from journal._storage.lmdb.environment import open_private
 from journal._storage.lmdb.format import OWNERS, decode_header
 from journal._storage.lmdb.reader import Snapshot
-from journal._storage.lmdb.vacuum import GROWTH_MAX, migrate_rows, put_row
+from journal._storage.lmdb.vacuum import GROWTH_MAX, migrate_rows
 from journal._storage.transfer import MOVE_KEY, check_complete
 from journal._support import files, locks, system
 from journal._support.sizes import OLDEST_FORMAT_VERSION
@@ -109,8 +109,7 @@ def _mark_restored(snapshot: Snapshot, at: int) -> int:
         snapshot.txn.delete(row.key)  # the owners of the original never write to the copy
     snapshot.txn.delete(MOVE_KEY)
     head = snapshot.head()
-    put_row(
-        snapshot,
+    snapshot.put(
         _store.RESTORED_KEY,
         _store.pack_u64(head) + _store.encode(RestoredRow(os.urandom(16).hex(), head, at)),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, BinaryIO
 
@@ -105,16 +106,16 @@ class _MovingStore(LmdbStore):
         return _Target(self._environment)
 
 
+@dataclass
 class _Target:
-    def __init__(self, environment: Environment) -> None:
-        self._environment = environment
+    environment: Environment
 
     def put_log(self, after: int, page: list[LogItem]) -> None:
         self._write(_put_log, after, page)
 
     def clear_rows(self) -> None:
         for table in transfer.TABLES:
-            for rows in verify.row_pages(self._environment.run, table, _store.prefix_end(table)):
+            for rows in verify.row_pages(self.environment.run, table, _store.prefix_end(table)):
                 self._write(
                     lambda snapshot, keys: [*map(snapshot.txn.delete, keys)], dict(rows).keys() - transfer.LOCAL_KEYS
                 )
@@ -128,15 +129,15 @@ class _Target:
     def put_mark(self, mark: MoveRow) -> None:
         self.put_rows([_store.Row(MOVE_KEY, 0, value=_store.encode(mark))])
         if system.COMMIT_NEEDS_FLUSH:
-            self._environment.run(lambda _: self._environment.lmdb.sync(True))
+            self.environment.run(lambda _: self.environment.lmdb.sync(True))
 
     def _write(self, body: Callable[..., object], *arguments: Any) -> None:
-        with paths.translate_errors(self._environment.directory, self._environment.path):
+        with paths.translate_errors(self.environment.directory, self.environment.path):
             while True:
                 with contextlib.suppress(lmdb.MapFullError):
-                    self._environment.run(body, *arguments, write=True)
+                    self.environment.run(body, *arguments, write=True)
                     return
-                self._environment.grow()
+                self.environment.grow()
 
 
 def _put_log(snapshot: Snapshot, after: int, page: list[LogItem]) -> None:

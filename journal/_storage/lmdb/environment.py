@@ -373,8 +373,7 @@ class SharedEnvironment(Environment):
             # A second change within one tick of the file system's clock would leave the same timestamp.
             is_settled = time.time() - status.st_ctime > (0.02 if status.st_ctime_ns % 1_000_000 else 2)
             for path, identity in self._identities.items():
-                status = os.stat(path)
-                if (status.st_dev, status.st_ino) != identity:
+                if paths.identity_of(path) != identity:
                     break
             else:
                 if is_settled and not os.path.islink(self.path):

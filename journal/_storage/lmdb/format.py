@@ -59,7 +59,6 @@ class _Operation(msgspec.Struct, array_like=True, gc=False):
 
 pack_crc: Final = struct.Struct("<I").pack
 from_bytes: Final = int.from_bytes
-encode_json: Final = msgspec.json.Encoder().encode
 decode_body: Final = msgspec.msgpack.Decoder(LogRecord).decode
 _decode_operation: Final = msgspec.json.Decoder(_Operation).decode
 
@@ -102,36 +101,28 @@ def encode_body(position: int, record: LogRecord) -> bytes:
         return _store.encode(record)
     return b"%b,%b]%b" % (
         _store.operation_json(position, record)[:-1],
-        encode_json(record.fingerprint),
+        msgspec.json.encode(record.fingerprint),
         record.payload_hash,
     )
 
 
-def decode_records(values: Iterable[bytes | str]) -> list[Any]:
-    """Decode log values with valid checksums. In `values` and the result, a string describes an unreadable record."""
-    records: list[LogRecord | str] = []
-    for value in values:
-        try:
-            if isinstance(value, str):
-                records.append(value)
-            elif value[0] == OPERATION_MARK:
-                op = _decode_operation(value[OPERATION])
-                payload, hashed = b"" if op.is_dropped else bytes(op.payload), value[PAYLOAD_HASH]
-                records.append(
-                    OperationRecord(
-                        op.stream, op.epoch, op.op_id, op.actor, op.at, hashed, payload, op.sequence, op.fingerprint
-                    )
-                )
-            else:
-                records.append(decode_body(value[BODY]))
-        except DECODE_ERRORS as error:
-            records.append(f"it cannot be decoded ({error})")
-    return records
+def decode_value(value: bytes | str) -> Any:
+    """Decode a log value with a valid checksum. As `value` or as the result, a string describes an unreadable record."""
+    if isinstance(value, str):
+        return value
+    try:
+        if value[0] != OPERATION_MARK:
+            return decode_body(value[BODY])
+        op = _decode_operation(value[OPERATION])
+    except DECODE_ERRORS as error:
+        return f"it cannot be decoded ({error})"
+    payload, hashed = b"" if op.is_dropped else bytes(op.payload), value[PAYLOAD_HASH]
+    return OperationRecord(op.stream, op.epoch, op.op_id, op.actor, op.at, hashed, payload, op.sequence, op.fingerprint)
 
 
 def decode_record(position: int, value: bytes | str) -> Any:
-    """Act like `decode_records` for one value, but raise `CorruptRecordError` if it is unreadable."""
-    (record,) = decode_records([value])
+    """Act like `decode_value`, but raise `CorruptRecordError` if the record is unreadable."""
+    record = decode_value(value)
     if isinstance(record, str):
         raise CorruptRecordError(position, record)
     return record

@@ -22,8 +22,6 @@ T = TypeVar("T")
 POLL_SECONDS_MIN: Final = 0.0002
 POLL_SECONDS_MAX: Final = 0.02
 """The pause between attempts grows from about one flush to this, so that long waits use little CPU."""
-PROBE_SECONDS: Final = 0.001
-"""After finding no waiting writer, how long a writer skips checking for one. The check costs a system call."""
 FAIRNESS_SECONDS: Final = 0.25
 """How long a writer lets an earlier waiter go first. The limit matters if that waiter is suspended."""
 BYPASS_SECONDS: Final = 2.0
@@ -44,21 +42,14 @@ class WriterLock:
         self._directory = directory
         self._descriptor = descriptor
         self._lock = locks.FileLock(descriptor)
-        self._bypass_until = self._probe_at = 0.0
+        self._bypass_until = 0.0
         self.release = self._lock.release
 
     def acquire(self, deadline: float) -> None:
         """Take the lock, or raise `JournalBusyError` at the deadline. After any exception, call `reset`."""
+        if not is_locked(self._descriptor, 0) and self._lock.try_acquire():
+            return
         now = time.monotonic()
-        if now >= self._probe_at and self._lock.probe_first_byte() == self._lock.FIRST_BYTE_FREE:
-            self._probe_at = now + PROBE_SECONDS
-        if now <= self._probe_at:
-            try:
-                self._lock.acquire()
-            except BlockingIOError:
-                pass
-            else:
-                return
         is_next = now < self._bypass_until or poll(
             lambda: lock_byte(self._descriptor, 0, EXCLUSIVE), min(deadline, now + FAIRNESS_SECONDS)
         )

@@ -10,7 +10,7 @@ import contextlib
 import os
 
 from journal._format.records import OwnerRow
-from journal._storage.lmdb.format import OWNERS, with_checksum
+from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.reader import Snapshot
 from journal._store import decode_row, encode, pack_u64, scan_all
 from journal._support import locks, processes
@@ -33,8 +33,7 @@ def register(snapshot: Snapshot, descriptor: int, owner: int, process: OwnerRow)
             other, other_process = int.from_bytes(row.key[1:]), decode_row(row, OwnerRow)
             if not locks.is_locked(descriptor, other) and not is_alive(descriptor, other, other_process):
                 snapshot.txn.delete(row.key)
-    key = OWNERS + pack_u64(owner)
-    snapshot.txn.put(key, with_checksum(key, pack_u64(0) + encode(process)))
+    snapshot.put(OWNERS + pack_u64(owner), pack_u64(0) + encode(process))
 
 
 def read_process(snapshot: Snapshot, owner: int) -> OwnerRow | None:

@@ -32,5 +32,4 @@ def remove(snapshot: Snapshot, position: int, operation: bytes) -> None:
 
 def _put(snapshot: Snapshot, prefix: bytes, first: int, last: int) -> None:
     if first <= last:
-        key = prefix + pack_u64(last)
-        snapshot.txn.put(key, lmdb_format.with_checksum(key, pack_u64(first)))
+        snapshot.put(prefix + pack_u64(last), pack_u64(first))

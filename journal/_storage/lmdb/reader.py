@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store
-from journal._format.records import LogRecord, PrunedRecord
+from journal._format.records import first_position
 from journal._storage.lmdb import format as lmdb_format
 from journal.errors import CorruptRecordError
 
@@ -85,8 +85,7 @@ class Snapshot(msgspec.Struct):
 
     def read_log(self, after: int, limit: int) -> list[_store.Row]:
         """Return the next records."""
-        page = self.log(after, limit)
-        return _log_rows(page, page.values())
+        return [_log_row(position, value) for position, value in self.log(after, limit).items()]
 
     def locate(self, ranges: Sequence[_store.KeyRange], limit: int) -> list[dict[bytes, int]]:
         """Return the positions of the first rows of each range."""
@@ -100,19 +99,16 @@ class Snapshot(msgspec.Struct):
 
     def read_records(self, positions: Sequence[int]) -> list[_store.Row]:
         """Return the records at the first of some positions."""
-        found: list[int] = []
-        values: list[bytes | str] = []
+        rows = []
         size = 0
         for position in positions:
             key = lmdb_format.log_key(position)
             value = self.txn.get(key, b"")
-            page = {position: value} if lmdb_format.is_valid(key, value) else self.log(position - 1, 1)
-            found += page
-            values += page.values()
+            rows += [_log_row(position, value)] if lmdb_format.is_valid(key, value) else self.read_log(position - 1, 1)
             size += len(value)
             if size >= _store.PAGE_BYTES_MAX:
                 break
-        return _log_rows(found, values)
+        return rows
 
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False
@@ -134,6 +130,10 @@ class Snapshot(msgspec.Struct):
                 return positions[-1 - skip]
             skip -= len(positions)
         return 0
+
+    def put(self, key: bytes, content: bytes) -> None:
+        """Write one row with its checksum. This needs a write transaction."""
+        self.txn.put(key, lmdb_format.with_checksum(key, content))
 
     def search(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the stored values by key. Raise `CorruptRecordError` if a key may be missing due to corruption."""
@@ -173,18 +173,16 @@ class Snapshot(msgspec.Struct):
                 )
                 continue
             place = lmdb_format.LOG + value[1:8]
-            data, record = get(place, b""), None
+            data = get(place, b"")
             if not lmdb_format.is_valid(place, data):
                 data = self.log_value(position)
-            elif data[0] != lmdb_format.OPERATION_MARK:
-                try:  # noqa: SIM105 - `suppress` costs two calls per row
-                    record = lmdb_format.decode_body(data[lmdb_format.BODY])
-                except lmdb_format.DECODE_ERRORS:
-                    pass
-            if getattr(record, "key", None) == key[1:]:
+            record = lmdb_format.decode_value(data)
+            if isinstance(record, str):
+                rows.append(_store.Row(key, position, problem=record))
+            elif getattr(record, "key", None) == key[1:] or key in _store.index_keys(record):  # The first is cheaper.
                 rows.append(_store.Row(key, position, record))
             else:
-                rows.append(_checked_row(key, position, record or lmdb_format.decode_records([data])[0]))
+                rows.append(_store.Row(key, position, problem="it does not match the index row that points to it"))
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
@@ -207,8 +205,7 @@ class Snapshot(msgspec.Struct):
                 continue
             position = lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE
             if position != after + 1:
-                (record,) = lmdb_format.decode_records([value])
-                first = record.first if isinstance(record, PrunedRecord) else position
+                first = first_position(position, lmdb_format.decode_value(value))
                 page.update(dict.fromkeys(range(after + 1, first)[: limit - len(page)], problem))
             if len(page) >= limit:
                 return page
@@ -353,19 +350,9 @@ class Snapshot(msgspec.Struct):
         return _store.OperationPage(operations, after, True)
 
 
-def _log_rows(positions: Iterable[int], values: Iterable[bytes | str]) -> list[_store.Row]:
-    return [
-        _store.Row(b"", position, problem=record) if isinstance(record, str) else _store.Row(b"", position, record)
-        for position, record in zip(positions, lmdb_format.decode_records(values), strict=True)
-    ]
-
-
-def _checked_row(key: bytes, position: int, record: LogRecord | str) -> _store.Row:
-    if isinstance(record, str):
-        return _store.Row(key, position, problem=record)
-    if key not in _store.index_keys(record):
-        return _store.Row(key, position, problem="it does not match the index row that points to it")
-    return _store.Row(key, position, record)
+def _log_row(position: int, value: bytes | str) -> _store.Row:
+    record = lmdb_format.decode_value(value)
+    return _store.Row(b"", position, problem=record) if isinstance(record, str) else _store.Row(b"", position, record)
 
 
 def _may_belong(row: Item, start: bytes, end: bytes, before: bytes, following: bytes) -> bool:

@@ -8,7 +8,7 @@ import os
 import threading
 import time
 import weakref
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import BinaryIO, Final, cast
 
@@ -35,10 +35,9 @@ INLINE_VERIFY_BYTES_MAX: Final = 4 * 1024 * 1024
 """Larger files are verified in a subprocess, because a long transaction would delay resizing, forking and closing."""
 
 
-class LmdbStore:
+class LmdbStore(_store.Store):
     """An open journal directory. `Store` and `Maintenance` document the methods."""
 
-    is_remote = False
     restored_at = 0
     allows_move = False  # whether a sealed or incoming journal can be opened
     oldest_format = FORMAT_VERSION
@@ -68,7 +67,7 @@ class LmdbStore:
         environment = SharedEnvironment(path, readonly=readonly, map_bytes=map_size, max_bytes=max_size)
         self._environment = environment
         self._read = environment.run_readonly if readonly else environment.run
-        self.peek = environment.peek
+        self.peek = environment.peek  # type: ignore[method-assign]  # saves every effect a call
         # Effects can run until the process dies, so the owner's lock is not released at exit.
         weakref.finalize(self, environment.discard).atexit = False
         try:
@@ -152,14 +151,6 @@ class LmdbStore:
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         """Return the position of the stream's last operation at or before `through`."""
         return self._read(Snapshot.last_operation, stream, through, skip)
-
-    def unconfirmed(self, basis: _store.Basis) -> _store.Reader:
-        """Return this store, whose readers see only durable commits."""
-        return self
-
-    def owner_statuses(self, wanted: Collection[int]) -> dict[int, _store.OwnerStatus | None]:
-        """Return the status of each owner."""
-        return {owner: self.owner_status(owner) for owner in wanted}
 
     def owner_status(self, owner: int) -> _store.OwnerStatus | None:
         """Return the status of an owner, or `None` if it has ended."""

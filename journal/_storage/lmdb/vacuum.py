@@ -87,12 +87,12 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                 # The corrupt row may have marked a restored journal, so assume that it did.
                 head = old.run(Snapshot.head)
                 new.run(
-                    put_row,
+                    Snapshot.put,
                     _store.RESTORED_KEY,
                     _store.pack_u64(head) + _store.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
-    new.run(put_row, lmdb_format.log_key(0), first_link(new.run(verify.journal_id)), write=True)
+    new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(verify.journal_id)), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
 
@@ -113,8 +113,8 @@ def migrate_rows(
                 checked += [_store.Row(key, 0, value=value[lmdb_format.CONTENT]) for key, value in rows]
     conversion.check_finished(location, checked, _old_pages(old))
     header = Header(FORMAT_VERSION, header.journal_id, header.created_at)
-    new.run(put_row, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
-    new.run(put_row, lmdb_format.log_key(0), first_link(header.journal_id), write=True)
+    new.run(Snapshot.put, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
+    new.run(Snapshot.put, lmdb_format.log_key(0), first_link(header.journal_id), write=True)
     for page in conversion.rechain(header.journal_id, _old_pages(old)):
         values = {
             position: lmdb_format.with_checksum(lmdb_format.log_key(position), body + link)
@@ -140,11 +140,6 @@ def _old_item(position: int, value: bytes | str) -> LogItem:
     return position, record, body, value[lmdb_format.LINK]
 
 
-def put_row(snapshot: Snapshot, key: bytes, content: bytes) -> None:
-    """Write one row with its checksum."""
-    snapshot.txn.put(key, lmdb_format.with_checksum(key, content))
-
-
 def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
     log = [(position, lmdb_format.decode_record(position, value)) for position, value in page.items()]
     append_rows(snapshot, [(lmdb_format.log_key(position), value) for position, value in page.items()])
@@ -152,7 +147,7 @@ def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
         if row is None:
             snapshot.txn.delete(key)
         else:
-            put_row(snapshot, key, _store.pack_u64(row[0]) + row[1])
+            snapshot.put(key, _store.pack_u64(row[0]) + row[1])
     for position, record in log:
         if isinstance(record, OperationRecord):
             ranges.extend(snapshot, record.stream, position)

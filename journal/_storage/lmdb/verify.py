@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from operator import itemgetter
 from typing import Any, Final
 
 import msgspec
@@ -92,7 +91,7 @@ class _Verifier(Verifier):
 
 def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
     """Return the record at a position, if it is readable."""
-    (record,) = lmdb_format.decode_records([snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING])
+    record = lmdb_format.decode_value(snapshot.txn.get(lmdb_format.log_key(position)) or _store.MISSING)
     return None if isinstance(record, str) else record
 
 
@@ -122,9 +121,10 @@ def log_pages(read: Read) -> Iterator[dict[int, Any]]:
 def log_items(read: Read) -> Iterator[list[LogItem]]:
     """Yield the whole log, decoded."""
     for page in log_pages(read):
-        values = page.values()
-        bodies, links = map(itemgetter(lmdb_format.BODY), values), map(itemgetter(lmdb_format.LINK), values)
-        yield list(zip(page, lmdb_format.decode_records(values), bodies, links, strict=True))
+        yield [
+            (position, lmdb_format.decode_value(value), value[lmdb_format.BODY], value[lmdb_format.LINK])
+            for position, value in page.items()
+        ]
 
 
 def row_pages(read: Read, start: bytes, end: bytes) -> Iterator[list[Item]]:

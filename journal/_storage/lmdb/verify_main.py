@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterable
-from typing import Final
 
 import msgspec
 
@@ -16,8 +16,6 @@ from journal._storage.lmdb.reader import Snapshot
 from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError, JournalError, UnsupportedFormatError
 from journal.values import Finding
-
-_STDOUT: Final = 1
 
 
 def main(directory: str) -> None:
@@ -49,4 +47,4 @@ def _report(findings: Iterable[Finding]) -> None:
 
 
 def _print(line: bytes) -> None:
-    os.write(_STDOUT, line + b"\n")
+    os.write(sys.stdout.fileno(), line + b"\n")

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._format.chain import chain
-from journal._format.records import OperationRecord, PrunedRecord
+from journal._format.records import OperationRecord
 from journal._format.tables import index_changes
 from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.rewrites import Rewrites, affected_positions, plan_rewrites
+from journal._storage.rewrites import Rewrites, read_plan
 from journal.errors import CorruptRecordError
 
 _LARGE_BYTES: Final = 1_500
@@ -165,7 +165,7 @@ class Batch(msgspec.Struct):
 
     def _rewrite(self, snapshot: Snapshot, rewrites: Rewrites) -> None:
         txn = snapshot.txn
-        plan = plan_rewrites(rewrites, _read_pruned(snapshot, affected_positions(rewrites)), self.head)
+        plan = read_plan(snapshot, rewrites, self.head)
         values = {}
         # LMDB merges pages when rows are deleted, but not when they shrink. So delete all of them first.
         for position in sorted([*plan.records, *plan.removed]):
@@ -186,17 +186,3 @@ class Batch(msgspec.Struct):
         self.touched += 2 * len(values) + len(plan.removed)
         for key, position in plan.rows.items():
             self._changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(position))
-
-
-def _read_pruned(snapshot: Snapshot, positions: list[int]) -> dict[int, PrunedRecord]:
-    """Return the valid pruned records among the first records at or after each position."""
-    cursor = snapshot.txn.cursor()
-    found = {}
-    for position in positions:
-        if position and cursor.set_range(lmdb_format.log_key(position)):
-            key, value = cursor.item()
-            if lmdb_format.is_valid(key, value) and value[0] != lmdb_format.OPERATION_MARK:
-                (record,) = lmdb_format.decode_records([value])
-                if type(record) is PrunedRecord:
-                    found[lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE] = record
-    return found

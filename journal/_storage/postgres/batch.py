@@ -70,7 +70,7 @@ class Batch(msgspec.Struct):
     _wanted: list[bytes] = []
     _rewrites: bytes = binary.NULL
 
-    def add(self, write: Write, reads: dict[bytes, bytes] | None, plan: RewritePlan | None) -> None:
+    def add(self, write: Write, reads: dict[bytes, bytes], plan: RewritePlan | None) -> None:
         """Add a write.
 
         Args:
@@ -83,10 +83,8 @@ class Batch(msgspec.Struct):
         """
         bodies = list(map(encode, write.records))
         rewrites = _encode_rewrites(plan) if plan else b""
-        size = sum(map(len, bodies)) + len(rewrites)
-        for _, value in write.rows:
-            if value:
-                size += len(value)
+        values = [value for _, value in write.rows if value]
+        size = sum(map(len, [*bodies, *values, rewrites]))
         if size > _WRITE_BYTES_MAX:
             raise WriteTooLargeError("a write to PostgreSQL is limited to 100 MB; split it into parts")
 
@@ -109,11 +107,10 @@ class Batch(msgspec.Struct):
             self._new_work.append(number)
         if write.basis:
             self._bases.setdefault(frozenset(write.basis), []).append(number)
-        if reads:
-            for query, digest in reads.items():
-                self._reads.append(
-                    binary.to_composite(binary.integer(number), binary.composite(query), binary.bytea(digest))
-                )
+        for query, digest in reads.items():
+            self._reads.append(
+                binary.to_composite(binary.integer(number), binary.composite(query), binary.bytea(digest))
+            )
 
     def reserve(self, write: Write, ranges: Iterable[KeyRange]) -> None:
         """Reserve `ranges` and the keys that `write` changes, if it has to be tried again. It must be the last write."""
@@ -136,10 +133,8 @@ class Batch(msgspec.Struct):
             reserve_for: The nanoseconds for which a reservation lasts. With `None`, the owner's reservation is not changed.
             is_first_request: Whether the server has answered all earlier requests.
         """
-        needs_lock = self._needs_lock or not is_first_request or reserve_for is not None
-        for stage in self._stages:
-            if stage.counters:
-                needs_lock = True
+        has_operations = any(stage.counters for stage in self._stages)
+        needs_lock = self._needs_lock or has_operations or not is_first_request or reserve_for is not None
         return binary.to_composite(
             binary.bigint(owner),
             binary.bigint(number),

@@ -16,7 +16,6 @@ from journal._storage import transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import pack_bigint, to_jsonb
 from journal._storage.postgres.client import (
-    LOCK_TIMEOUT,
     MAINTENANCE_SECONDS,
     NO_PRIVILEGE,
     TAKEN_OVER,
@@ -130,11 +129,10 @@ class PostgresEndpoint:
         except StatementError as error:
             if error.code == "JR010":
                 raise transfer.occupied(self.location) from None
-            if error.code in (TAKEN_OVER, LOCK_TIMEOUT):
-                reason = "an open transaction is using it" if error.code == LOCK_TIMEOUT else str(error)
-                raise JournalBusyError(self.location, None, reason, "retry when that has ended") from None
+            if error.code == TAKEN_OVER:
+                raise JournalBusyError(self.location, None, str(error), "retry when that has ended") from None
             if error.code == NO_PRIVILEGE:
                 raise PermissionError(
                     f"cannot move or restore {self.location!r}: {error}; use the role that owns the schema"
                 ) from None
-            raise self._client.public_error(error) from None
+            raise schema.migration_error(self._client, error) from None

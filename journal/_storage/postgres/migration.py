@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any, Final
 from zlib import crc32
 
@@ -21,7 +22,7 @@ from journal._storage.postgres import owners, schema
 from journal._storage.postgres.binary import to_jsonb
 from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection, StatementError
 from journal._storage.postgres.format import from_hex, load_row, to_hex, to_literal
-from journal._storage.postgres.url import parse_url
+from journal._storage.postgres.url import Address, parse_url
 from journal._storage.verify import PAGE_ROWS, LogItem
 from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError, JournalBusyError
@@ -68,7 +69,7 @@ def migrate(url: str, progress: transfer.Progress) -> int:
         transfer.check_usable(client.address.location, schema.read_move(client))
         stopped = _stopped_owners(client)
         with contextlib.closing(client.connect()) as connection:
-            _Migration(client, connection).run(stopped, progress)
+            _Migration(client.address, connection).run(stopped, progress)
     except StatementError as error:
         raise schema.migration_error(client, error) from None
     finally:
@@ -90,13 +91,13 @@ def _stopped_owners(client: Client) -> set[int]:
     return {owner.owner for owner in known if owner.status == "ended"}
 
 
+@dataclass
 class _Migration:
-    def __init__(self, client: Client, connection: Connection) -> None:
-        self._address = client.address
-        self._connection = connection
+    address: Address
+    connection: Connection
 
     def run(self, stopped_owners: set[int], progress: transfer.Progress) -> None:
-        location = self._address.location
+        location = self.address.location
         self._run_script(schema.PREAMBLE + LOCAL_SETTINGS + _LOCK)
         (header,) = self._select("SELECT *, (SELECT max(position) FROM :schema.log) AS head FROM :schema.header")
         if header["format_version"] != OLDEST_FORMAT_VERSION:  # Another migration was first.
@@ -146,20 +147,17 @@ class _Migration:
         self._write(_PUT_ROWS, [_map_row(key, *change) for key, change in changes.items() if change])
 
     def _run_script(self, script: str) -> bytes:
-        return self._connection.execute(self._address.qualify(script), None)
+        return self.connection.execute(self.address.qualify(script), None)
 
     def _select(self, sql: str) -> list[Any]:
         return msgspec.json.decode(self._run_script(f"SELECT json_agg(q) FROM ({sql}) AS q") or b"[]", type=list)
 
     def _write(self, sql: str, values: list[Any]) -> None:
-        self._connection.execute(self._address.qualify(sql), [to_jsonb(values)])
+        self.connection.execute(self.address.qualify(sql), [to_jsonb(values)])
 
 
 def _map_row(key: bytes, position: int, value: bytes) -> dict[str, Any]:
-    row = {"key": to_hex(key), "position": position}
-    if value:
-        row["value"] = to_hex(value)
-    return row
+    return {"key": to_hex(key), "position": position, "value": to_hex(value) if value else None}
 
 
 def _old_item(row: dict[str, Any]) -> LogItem:

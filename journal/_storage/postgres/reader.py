@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from journal._format.records import PrunedRecord
+from journal._format.records import PrunedRecord, first_position
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, load_row
 from journal._store import (
@@ -60,9 +60,8 @@ class QueryReader:
     def read_log(self, after: int, limit: int) -> list[Row]:
         rows = []
         for row in map(load_row, self.fetch(encode_query("log", position=after, count=limit), [(b"", b"\xff")])):
-            first = row.record.first if isinstance(row.record, PrunedRecord) else row.position
-            if first > after + 1:
-                rows += [Row(b"", position, problem=MISSING) for position in range(after + 1, first)[:limit]]
+            missing = range(after + 1, first_position(row.position, row.record))
+            rows += [Row(b"", position, problem=MISSING) for position in missing[:limit]]
             rows.append(row)
             after = row.position
         return rows[:limit]
@@ -84,7 +83,7 @@ class QueryReader:
             if position > ends[-1]:
                 break
             row = page[bisect_left(ends, position)]
-            first = row.record.first if isinstance(row.record, PrunedRecord) else row.position
+            first = first_position(row.position, row.record)
             rows.append(row if first <= position else Row(b"", position, problem=MISSING))
         return rows
 

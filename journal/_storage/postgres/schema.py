@@ -184,7 +184,7 @@ def read_move(client: Client) -> MoveRow | None:
 
 
 def migration_error(client: Client, error: StatementError) -> Exception:
-    """Return the error to raise for a failed statement of a creation or migration."""
+    """Return the error to raise for a failed statement of a creation, migration or move."""
     location = client.address.location
     if error.code == NO_PRIVILEGE:
         return PermissionError(

@@ -7,6 +7,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -26,7 +27,18 @@ from journal._storage.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._storage.postgres.url import parse_url
 from journal._storage.postgres.writer import Writer
 from journal._storage.transfer import check_usable
-from journal._store import CLOSED, Basis, BatchReader, KeyRange, OwnerStatus, Pending, Reader, prefix_end, read_restored
+from journal._store import (
+    CLOSED,
+    Basis,
+    BatchReader,
+    KeyRange,
+    OwnerStatus,
+    Pending,
+    Reader,
+    Store,
+    prefix_end,
+    read_restored,
+)
 from journal._support import processes
 from journal.errors import JournalError
 from journal.values import Finding
@@ -34,7 +46,7 @@ from journal.values import Finding
 _TABLES: Final = "FROM pg_class WHERE relnamespace = ':schema'::regnamespace AND relkind = 'r'"
 
 
-class PostgresStore(QueryReader):
+class PostgresStore(QueryReader, Store):
     """Implements `Store` and `Maintenance`, which document the methods.
 
     Attributes:
@@ -84,7 +96,7 @@ class PostgresStore(QueryReader):
             self._thread.start()
 
     @property
-    def is_restored(self) -> bool:
+    def is_restored(self) -> bool:  # type: ignore[override]  # only the session sets it
         return self.session.is_restored
 
     @property
@@ -93,9 +105,6 @@ class PostgresStore(QueryReader):
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         return unpack(self._reads.read([query])[0])
-
-    def peek(self, key: bytes) -> None:
-        return None
 
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         self._writer.commit(self, take(), deadline)
@@ -138,9 +147,6 @@ class PostgresStore(QueryReader):
 
     def is_full(self) -> bool:
         return self._writer.is_full
-
-    def in_transaction(self) -> bool:
-        return False
 
     def close(self, *, linger: bool = False) -> None:
         self.closed_reason = CLOSED
@@ -209,16 +215,16 @@ class PostgresStore(QueryReader):
         raise TypeError("rebuild works only on an LMDB journal; to repair a journal on PostgreSQL, restore a backup")
 
 
+@dataclass
 class _UnconfirmedReader(QueryReader, BatchReader):
     """`send` returns the result of each query. Those in `known` are not sent again."""
 
-    def __init__(self, send: Callable[[list[bytes]], list[msgspec.Raw]], known: Results) -> None:
-        self._send = send
-        self._known = known
+    send: Callable[[list[bytes]], list[msgspec.Raw]]
+    known: Results
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
-        return unpack(self._known[query] if query in self._known else self._send([query])[0])
+        return unpack(self.known[query] if query in self.known else self.send([query])[0])
 
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
         queries = first_queries(functions)
-        return _UnconfirmedReader(self._send, dict(zip(queries, self._send(queries), strict=True)))
+        return _UnconfirmedReader(self.send, dict(zip(queries, self.send(queries), strict=True)))

@@ -150,7 +150,7 @@ class Writer:
                 stored = recorder.read_pruned(affected_positions(write.rewrites))
                 plan = plan_rewrites(write.rewrites, stored, self._session.witness.head + len(write.records))
             try:
-                batch.add(write, recorder.reads if recorder else None, plan)
+                batch.add(write, recorder.reads if recorder else {}, plan)
             except WriteTooLargeError as error:
                 entry.pending.result = ValueError(str(error))
                 cache.clear()

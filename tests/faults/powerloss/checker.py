@@ -125,7 +125,7 @@ def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
         if key < layout.log_key(1):
             continue
         position = int.from_bytes(key) - layout.LOG_BASE
-        (record,) = layout.decode_records([value])
+        record = layout.decode_value(value)
         if isinstance(record, str):
             raise journal.errors.CorruptRecordError(position, record)
         if isinstance(record, OperationRecord):

@@ -170,7 +170,7 @@ def test_results_are_accurate_after_an_interrupt_at_any_line(
         assert [type(pending.result) for pending in batch] == [Receipt if store.head() else type(None)] * 2
         assert not store.in_transaction()
         with (path / paths.WRITER_LOCK_FILE).open("r+") as file:
-            locks.FileLock(file.fileno()).acquire()
+            assert locks.FileLock(file.fileno()).try_acquire()
         assert BackgroundCall(lambda: commit(store, step("c"))).result() == [Receipt]
         store.close()
         shutil.rmtree(path)

@@ -39,7 +39,7 @@ def rival(store: LmdbStore, path: Path) -> Iterator[int]:
 
 
 def test_writer_lock_timeout_names_the_holder(store: LmdbStore, rival: int) -> None:
-    locks.FileLock(rival).acquire()
+    assert locks.FileLock(rival).try_acquire()
     with pytest.raises(JournalBusyError) as caught:
         store.commit(unused(), 0)
     assert caught.value.pid == (os.getpid() if system.HAS_PROC else None)
@@ -48,7 +48,6 @@ def test_writer_lock_timeout_names_the_holder(store: LmdbStore, rival: int) -> N
 
 def test_writer_does_not_overtake_a_waiter(store: LmdbStore, rival: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(locking, "FAIRNESS_SECONDS", 60)
-    monkeypatch.setattr(locking, "PROBE_SECONDS", 0)
     lock = locking.WriterLock("", rival)
     lock.acquire(0)
     waiter = BackgroundCall(lambda: commit(store, step("a")))
