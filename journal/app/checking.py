@@ -7,7 +7,6 @@ import contextvars
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from journal._core.jobs.changes.endings import Ending
@@ -36,10 +35,9 @@ def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) 
         for row in reading.list_jobs(session.ctx.store, None, UNFINISHED)
         if row.record.handler in session.app.handlers
     ]
-    remaining = iter(jobs)
-    done = 0
     with ThreadPoolExecutor(_THREADS, thread_name_prefix="journal-check") as pool:
-        while page := list(islice(remaining, PAGE_RECORDS)):
+        for start in range(0, len(jobs), PAGE_RECORDS):
+            page = jobs[start : start + PAGE_RECORDS]
             payloads = reading.read_payloads(session.ctx.store, page)
             trials = [
                 pool.submit(contextvars.copy_context().run, partial(_check_job, opener, session, row, payload))
@@ -48,9 +46,8 @@ def check(opener: SessionOpener, progress: Callable[[int, int], object] | None) 
             for row, payload, trial in zip(page, payloads, trials, strict=True):
                 if finding := trial.result() or _check_order(session, row, payload):
                     findings.append(finding)
-            done += len(page)
             if progress is not None:
-                progress(done, len(jobs))
+                progress(start + len(page), len(jobs))
     return findings
 
 

@@ -31,9 +31,10 @@ from journal.app.signatures import mark_async
 from journal.app.tasks import HandlerTasks, enclosing_timeouts
 from journal.errors import Cancelled, Key
 
+T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-JobBuild = Callable[[Execution, OpenCall], Steps[Any]]
+JobBuild = Callable[[Execution, OpenCall], Steps[T]]
 """Returns the generator for a call in a job."""
 DirectBuild = Callable[[Session], Steps[Any]]
 """Returns the generator for a call outside a job."""
@@ -80,7 +81,7 @@ class JobScope(msgspec.Struct):
     is_leaving_hooks: bool = False
     _calls_after_cancellations: int = 0
 
-    def call(self, build: JobBuild) -> Any:
+    def call(self, build: JobBuild[T]) -> T:
         """Run a call in this thread. Calls nested inside it do not belong to the job."""
         open_call = self.new_turn(is_async=False)
         if self.execution.is_suspended():
@@ -96,7 +97,7 @@ class JobScope(msgspec.Struct):
             _current.reset(token)
             self.execution.replay.end(open_call)
 
-    async def call_async(self, build: JobBuild) -> Any:
+    async def call_async(self, build: JobBuild[T]) -> T:
         """Run a call for the current task."""
         execution = self.execution
         open_call = self.new_turn(is_async=True)
@@ -161,7 +162,7 @@ class JobScope(msgspec.Struct):
             timeouts=enclosing_timeouts(),
         )
 
-    def _enter(self, build: JobBuild, open_call: OpenCall) -> Steps[Any]:
+    def _enter(self, build: JobBuild[T], open_call: OpenCall) -> Steps[T | Suspended | Cancelled]:
         execution = self.execution
         if self.is_closed:
             if not execution.endings:
@@ -170,11 +171,9 @@ class JobScope(msgspec.Struct):
             raise self._suspension()
         if not open_call.is_main and (branch := current_branch(current_task())):
             branch.note_call(execution, open_call)
-        steps = execution.enter(open_call, build(execution, open_call))
-        execution.replay.start(open_call)
-        return steps
+        return execution.enter(open_call, build(execution, open_call))
 
-    def _unwrap(self, result: Any) -> Any:
+    def _unwrap(self, result: T | Suspended | Cancelled) -> T:
         if isinstance(result, Suspended):
             raise self._suspension()
         if isinstance(result, Cancelled):
@@ -302,7 +301,7 @@ def reject_in_call(opener: SessionOpener, method: str) -> None:
         )
 
 
-def call(opener: SessionOpener, in_job: JobBuild, direct: DirectBuild) -> Any:
+def call(opener: SessionOpener, in_job: JobBuild[Any], direct: DirectBuild) -> Any:
     """Run an effect or step in this thread."""
     if scope := job_scope(opener):
         return scope.call(in_job)
@@ -315,7 +314,9 @@ def call(opener: SessionOpener, in_job: JobBuild, direct: DirectBuild) -> Any:
         raise
 
 
-def call_async(opener: SessionOpener, name: str, in_job: JobBuild, direct: DirectBuild) -> Coroutine[Any, Any, Any]:
+def call_async(
+    opener: SessionOpener, name: str, in_job: JobBuild[Any], direct: DirectBuild
+) -> Coroutine[Any, Any, Any]:
     """Return the coroutine for an effect or step."""
     if scope := job_scope(opener):
         return track(scope, name, scope.call_async(in_job))
@@ -351,7 +352,7 @@ def tracked(method: F) -> F:
 
 
 class PendingAnswer(Coroutine[Any, Any, Any]):
-    """Wraps the coroutine of a call whose answer is often used as a condition, so that `bool()` raises `TypeError`.
+    """Wraps the coroutine of a wait, whose answer is often used as a condition, so that `bool()` raises `TypeError`.
 
     A plain coroutine is always true, so `if app.wait_for_async("approval"):` without `await` would always pass.
     """

@@ -11,19 +11,17 @@ from journal import errors
 from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, running_owner
 from journal._core.jobs.changes import late_outcomes
-from journal._core.jobs.limits.permits import Delayed, Permit
-from journal._core.jobs.model.declarations import CallSpec
+from journal._core.jobs.limits.permits import Delayed
 from journal._core.jobs.running.blocking import block_delayed
-from journal._core.jobs.running.branches import OpenCall, call_id, first_position
-from journal._core.jobs.running.cancellation import check_cancelled
-from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
+from journal._core.jobs.running.branches import call_id, first_position
+from journal._core.jobs.running.execution import STORAGE_ERRORS
 from journal._core.jobs.running.history import may_have_acted
-from journal._core.jobs.running.matching import Identity, digests_of
-from journal._core.jobs.running.path import check_call, check_path, describe_call
+from journal._core.jobs.running.job_calls import CallInJob
+from journal._core.jobs.running.path import check_path, describe_call
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import AppCall, AttemptRefused, Budget, back_off, fail, retry_call
+from journal._core.jobs.running.retries import AppCall, AttemptRefused, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
-from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
+from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
 
@@ -33,63 +31,23 @@ _LOOKUP_OVERDUE_SECONDS: Final = 30
 State = Row[EffectEntry]
 
 
-class EffectInJob(AppCall):
+class EffectInJob(CallInJob[EffectCall], AppCall):
     """A call inside a job. The handler sees only final outcomes; anything else suspends the job."""
 
-    def __init__(
-        self,
-        call: EffectCall,
-        spec: CallSpec,
-        arguments: bytes,
-        values: dict[str, Any],
-        execution: Execution,
-        open_call: OpenCall,
-        *,
-        identity: Identity | None,
-    ) -> None:
-        permit = Permit(
-            execution.app,
-            spec,
-            call.encoded_key,
-            lambda: values,
-            claim=execution.claim,
-            since=execution.limited_since,
-            overdue_after=execution.overdue_after,
-        )
-        super().__init__(execution.app, call, spec, permit)
-        self._execution = execution
-        self._open_call = open_call
-        self._identity = identity
-        self._record = execution.new_call(
-            open_call,
-            "effect",
-            call.encoded_key,
-            spec.name,
-            is_keyed=spec.is_keyed,
-            digests=digests_of(identity),
-            arguments=arguments,
-            has_excluded=spec.has_excluded,
-        )
-        self._budget = Budget(execution, self._record, spec.retry)
-        self._has_run = False
-        self._restore: RestoredRow | None = None
+    _has_run = False
 
     def run(self) -> Steps[Any]:
         """Return the effect's result."""
-        execution, record = self._execution, self._record
+        execution, record = self.execution, self.record
         earlier_uses = execution.count_use(call_id(record))
         has_outcome = call_id(record) in execution.replay.outcomes
-        self._open_call.use = earlier_uses + 1
-        self._open_call.is_protected = has_outcome or earlier_uses > 0 or execution.history.may_have_happened(record)
-        yield from execution.reach(self._open_call, record)
-        yield from check_cancelled(execution, self._open_call, record)
-        yield from check_call(execution, self._open_call, self.spec, record, self._identity)
-        yield from execution.take_turn(self._open_call, record)
-        return (yield from execution.recorder.pinning_pruned(record, partial(self._result, earlier_uses)))
+        self.open_call.use = earlier_uses + 1
+        self.open_call.is_protected = has_outcome or earlier_uses > 0 or execution.history.may_have_happened(record)
+        return self.in_turn(partial(self._result, earlier_uses))
 
     def _result(self, earlier_uses: int) -> Steps[Any]:
-        execution, call, is_first = self._execution, self.call, earlier_uses == 0
-        known = execution.history.record_of(self._record)
+        execution, call, is_first = self.execution, self.call, earlier_uses == 0
+        known = execution.history.record_of(self.record)
         state = yield from self._read_state(known, is_first)
         if not is_first and state and (reason := call.mismatch(state.record)):
             raise errors.EffectConflictError(call.key, reason, ledger.record_of(state))
@@ -99,19 +57,19 @@ class EffectInJob(AppCall):
             raise errors.EffectFailedError(call.key, known.error or "", is_final=True)
         if not (known and not known.is_skipped and state and ledger.is_final(state.record)):
             if known and known.seen_outcome:  # The handler tries again, which an operator may have allowed.
-                execution.replay.give_way(self._open_call)
-                yield from check_path(execution, self._open_call, f"repeat {describe_call(self._record)}", self._record)
+                execution.replay.give_way(self.open_call)
+                yield from check_path(execution, self.open_call, f"repeat {describe_call(self.record)}", self.record)
             state = yield from self.permit.releasing(self._reach_outcome(state))
         return self._present(state)
 
     def uncertain(self, state: State | None) -> Any:
         """Also keep a handler that catches the error from repeating the effect with its next call."""
         if self.spec.on_uncertain != "continue":
-            self._execution.matcher.repeat(self._record)
+            self.execution.matcher.repeat(self.record)
         return super().uncertain(state)
 
     def _read_state(self, known: CallRecord | None, is_first: bool) -> Steps[State | None]:
-        loaded = self._execution.history.results.get(call_id(self._record))
+        loaded = self.execution.history.results.get(call_id(self.record))
         if loaded is not None and loaded.record.phase is ACCEPTED:
             return loaded
         if known is None and is_first and not self.spec.is_keyed:
@@ -121,19 +79,19 @@ class EffectInJob(AppCall):
 
     def _present(self, state: State) -> Any:
         """Return or raise an outcome: a final one, or the last failure of an effect that has run out of attempts."""
-        execution, call, entry = self._execution, self.call, state.record
-        row = execution.history.calls.get(call_id(self._record))
+        execution, call, entry = self.execution, self.call, state.record
+        row = execution.history.calls.get(call_id(self.record))
         position = execution.note_seen(max(state.position, first_position(row) if row else 0))
         execution.settled.add(call.encoded_key)
         if entry.phase is FAILED:
-            execution.recorder.pin(self._record, "failed", entry.error, position)
+            self.recorder.pin(self.record, "failed", entry.error, position)
             raise errors.EffectFailedError(call.key, entry.error or "", is_final=True)
         if entry.phase is UNCERTAIN:
             if self.spec.on_uncertain == "park":
                 error = errors.EffectUncertainError(call.key, ledger.record_of(state))
                 raise fail(execution, error)
-            uses = execution.uses[call_id(self._record)]
-            execution.recorder.pin(self._record, "uncertain", None, position, uncertain_uses=uses)
+            uses = execution.uses[call_id(self.record)]
+            self.recorder.pin(self.record, "uncertain", None, position, uncertain_uses=uses)
             return self.uncertain(state)
         try:
             return self.value(state)
@@ -142,57 +100,57 @@ class EffectInJob(AppCall):
 
     def _reach_outcome(self, state: State | None) -> Steps[State]:
         """Run or reconcile the effect, and return the state to present. Otherwise raise `Suspended`."""
-        execution, key = self._execution, self.call.encoded_key
+        execution, key = self.execution, self.call.encoded_key
         if state and (reason := self.call.mismatch(state.record)):
             raise errors.EffectConflictError(self.call.key, reason, ledger.record_of(state))
         execution.stop_if_dry()
-        execution.replay.give_way(self._open_call)
+        execution.replay.give_way(self.open_call)
         self._protect(state)
         # Equal calls in one execution share the effect, whichever of them has started it.
         is_in_flight = state is not None and (yield from running_owner(self.call.ctx, state)) is not None
-        if is_in_flight and execution.uses[call_id(self._record)] == 1:
+        if is_in_flight and execution.uses[call_id(self.record)] == 1:
             raise execution.wait("in-flight", effect=key)
         self.permit.counts()
         state = yield from self._account_for_lost_history(state)
 
         while True:
             outcome = yield from self._attempt(state)
-            if outcome and (yield from execution.recorder.link(self._record, outcome, is_skipped=False)):
+            if outcome and (yield from self.recorder.link(self.record, outcome, is_skipped=False)):
                 return outcome
             state = yield self.call.read_state()
 
     def _protect(self, state: State | None) -> None:
         """Make a cancellation wait only if the effect may have happened. Otherwise end a call that is cancelled."""
-        open_call = self._open_call
+        open_call = self.open_call
         open_call.is_protected = may_have_acted(state)
         if open_call.is_cancelled and not open_call.is_protected:
             raise Suspended  # The caller gets its cancellation instead.
 
     def _account_for_lost_history(self, state: State | None) -> Steps[State | None]:
         """Apply a success that arrived late, and find out whether a restore may have lost an attempt."""
-        ctx, job = self.call.ctx, self._execution.job
+        ctx, job = self.call.ctx, self.execution.job
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
             yield from late_outcomes.apply(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
         if mark := (yield from self.find_restore(job.root or job.operation)):
-            known = self._execution.history.record_of(self._record)
+            known = self.execution.history.record_of(self.record)
             is_checked = known is not None and known.checked_restore == mark.at
             if not is_checked and (state is None or state.position <= mark.head):
-                self._restore = mark
+                self.restore = mark
                 self.probes = state is None or not ledger.is_open(state)
         return state
 
     def _attempt(self, state: State | None) -> Steps[State | None]:
         """Let the effect protocol act once. Return the state to present, or `None` to go on at once."""
-        execution, key = self._execution, self.call.encoded_key
+        execution, key = self.execution, self.call.encoded_key
         self._has_run, started_at = False, execution.ctx.now()
         try:
             return (yield from self.settle(state))
         except Delayed as delayed:
             yield from self.permit.release()
-            if self._open_call.is_protected:
+            if self.open_call.is_protected:
                 self._protect((yield self.call.read_state()))
-            yield from block_delayed(execution, self._open_call, self.spec, self.permit, delayed)
+            yield from block_delayed(execution, self.open_call, self.spec, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)
@@ -209,22 +167,20 @@ class EffectInJob(AppCall):
         failure, self.failure = self.failure, None
         yield from self.permit.release()
         if failure is not None:
-            fields |= yield from self._execution.recorder.report(
-                self._record, failure.error, is_lookup=failure.is_lookup
-            )
+            fields |= yield from self.recorder.report(self.record, failure.error, is_lookup=failure.is_lookup)
         if fields:
-            yield from self._execution.recorder.record(self._record, **fields)
+            yield from self.recorder.record(self.record, **fields)
 
     def _after_failure(self, error: CallbackError | errors.EffectFailedError) -> Steps[State | None]:
-        execution = self._execution
+        execution = self.execution
         cause = error.error if isinstance(error, CallbackError) else error
         if isinstance(cause, errors.RetryAfter):
             yield from self.permit.hold(cause)
-            yield from self._report_failure(**self._budget.after_retry_after(cause, runs=-1 if self._has_run else 0))
-            if self._budget.allows_run():
+            yield from self._report_failure(**self.budget.after_retry_after(cause, runs=-1 if self._has_run else 0))
+            if self.budget.allows_run():
                 return None
         else:
-            yield from self._report_failure(**self._budget.after_failure() if self.failure else {})
+            yield from self._report_failure(**self.budget.after_failure() if self.failure else {})
         state: Row[EffectEntry] | None = yield self.call.read_state()
         if state and ledger.is_final(state.record):
             return state
@@ -232,10 +188,10 @@ class EffectInJob(AppCall):
             raise execution.park("uncertain", error)
         if marks.is_misuse(cause):
             raise execution.park("error", cause)
-        if self._budget.allows_run():
+        if self.budget.allows_run():
             self._protect(state)
-            runs = self._budget.runs()
-            raise retry_call(execution, self._record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
+            runs = self.budget.current().runs
+            raise retry_call(execution, self.record, self.spec.retry, runs, cause, effect=self.call.encoded_key)
         return self._after_last_attempt(state, cause)
 
     def _after_last_attempt(self, state: State | None, cause: BaseException | None) -> State | None:
@@ -250,11 +206,11 @@ class EffectInJob(AppCall):
         if cause is None:
             last = state.record.error if state else None
             cause = errors.EffectFailedError(self.call.key, last or "", is_final=True)
-        raise self._execution.park("retries-exhausted", cause, effect=self.call.encoded_key)
+        raise self.execution.park("retries-exhausted", cause, effect=self.call.encoded_key)
 
     def _after_unresolved(self, error: errors.EffectUnresolvedError, started_at: int) -> Steps[None]:
         """Make the job wait or park, depending on `error.reason`. Return only to go on at once."""
-        execution, key = self._execution, self.call.encoded_key
+        execution, key = self.execution, self.call.encoded_key
         has_lookup = self.call.intent.reconcile is not None
         if error.reason == "outcome-unrecorded" or (isinstance(error.__cause__, STORAGE_ERRORS) and not self.failure):
             raise execution.postpone(error)
@@ -264,10 +220,10 @@ class EffectInJob(AppCall):
             case "too-early":
                 raise execution.wait("grace", due_at=error.retry_at, effect=key)
             case "run-failed":
-                yield from self._report_failure(**self._budget.after_failure())
+                yield from self._report_failure(**self.budget.after_failure())
                 if has_lookup:
                     raise back_off(
-                        execution, self.spec.retry, self._budget.runs(), error.__cause__ or error, effect=key
+                        execution, self.spec.retry, self.budget.current().runs, error.__cause__ or error, effect=key
                     )
             case "proof-rejected":
                 if has_lookup and self._has_run:
@@ -281,28 +237,28 @@ class EffectInJob(AppCall):
 
     def _after_probe(self) -> Steps[None]:
         """Handle an effect that has no record after a restore, and that the provider does not know either."""
-        mark = self._restore
+        mark = self.restore
         if mark is None or not mark.confirmed_at:
-            raise self._execution.wait("restored")
+            raise self.execution.wait("restored")
         # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
-        yield from self._execution.recorder.record(replace(self._record, is_skipped=True), checked_restore=mark.at)
-        self.probes, self._restore = False, None
+        yield from self.recorder.record(replace(self.record, is_skipped=True), checked_restore=mark.at)
+        self.probes, self.restore = False, None
 
     def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
-        execution, key = self._execution, self.call.encoded_key
+        execution, key = self.execution, self.call.encoded_key
         cause = error.__cause__
         if error.reason in ("reconcile-failed", "reconcile-timeout"):
             error.advice = "its lookup failed"  # The standard advice is for a direct call.
         if isinstance(cause, errors.RetryAfter):
             yield from self.permit.hold(cause)
-            yield from self._report_failure(**self._budget.after_retry_after(cause, is_lookup=True))
-            if self._budget.allows_lookup():
+            yield from self._report_failure(**self.budget.after_retry_after(cause, is_lookup=True))
+            if self.budget.allows_lookup():
                 return
         else:
-            yield from self._report_failure(**self._budget.after_failure(failed_lookups=1))
+            yield from self._report_failure(**self.budget.after_failure(failed_lookups=1))
         is_last_lookup = not self.may_repeat and self.spec.on_exhausted == "park"
-        if self._budget.allows_lookup() and not is_last_lookup:
-            raise back_off(execution, self.spec.retry, self._budget.failed_lookups(), error, effect=key)
+        if self.budget.allows_lookup() and not is_last_lookup:
+            raise back_off(execution, self.spec.retry, self.budget.current().failed_lookups, error, effect=key)
         if self.spec.on_exhausted == "park" or self.probes:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
@@ -311,15 +267,15 @@ class EffectInJob(AppCall):
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Count the run and store the arguments with the intent, if the job may run the effect now."""
-        execution = self._execution
+        execution = self.execution
         execution.check()
-        fields = {"arguments": self._record.arguments, "is_skipped": False, **self._budget.counted(runs=1)}
-        if not self._budget.allows_run():
+        fields = {"arguments": self.record.arguments, "is_skipped": False, **self.budget.counted(runs=1)}
+        if not self.budget.allows_run():
             raise AttemptRefused
-        self._open_call.is_protected = True
-        result = yield from execution.recorder.commit_intent(Update(self._record, fields), write, self.permit)
+        self.open_call.is_protected = True
+        result = yield from self.recorder.commit_intent(Update(self.record, fields), write, self.permit)
         self._has_run = isinstance(result, Receipt)
-        execution.note_started(self._open_call, self.spec, self.permit)
+        execution.note_started(self.open_call, self.spec, self.permit)
         return result
 
     def confirm_start(self) -> Steps[None]:
@@ -327,22 +283,22 @@ class EffectInJob(AppCall):
         try:
             yield from super().confirm_start()
         except (Delayed, *STORAGE_ERRORS):
-            self._execution.limited_since = self.permit.since
-            yield from self._execution.recorder.record(self._record, **self._budget.counted(runs=-1))
+            self.execution.limited_since = self.permit.since
+            yield from self.recorder.record(self.record, **self.budget.counted(runs=-1))
             raise
 
     def commit_success(self, write: Write) -> Steps[Any]:
         """Commit the outcome, even if the claim is lost. A crash must not separate it from a change of an argument."""
-        if changed := self._open_call.changed_arguments:
-            return Recorder(self.app, self.call.ctx).record(self._record, write, changed_arguments=changed)
+        if changed := self.open_call.changed_arguments:
+            return Recorder(self.app, self.call.ctx).record(self.record, write, changed_arguments=changed)
         return super().commit_success(write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
-        self._execution.check()
+        self.execution.check()
         yield from self.take_permit()
-        self._execution.note_started(self._open_call, self.spec, self.permit)
-        with self._execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
+        self.execution.note_started(self.open_call, self.spec, self.permit)
+        with self.execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
             return (yield from self.ask(request))
 
     def check_negative_answer(self, asked_at: int) -> Steps[None]:

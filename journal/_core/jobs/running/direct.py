@@ -20,12 +20,12 @@ from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede, sweep
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, Failure, is_permanent
+from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, C, Call, Failure, is_permanent
 from journal._core.jobs.running.reuse import despite_retention
-from journal._core.requests import CallbackError, Context, DeadlineError, Pause, Read, Steps, Suspended
+from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.job_index import callee_key
-from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry, RestoredRow
+from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks, redaction
 
@@ -33,17 +33,6 @@ T = TypeVar("T")
 
 _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 """How soon a worker tries again if a stored call was paused, or had to wait for a slot."""
-
-
-def link_nested(ctx: Context, spec: CallSpec, encoded_key: bytes, outer: tuple[str, errors.Key] | None) -> Steps[None]:
-    """Record that the effect or step with the kind and key in `outer` makes a call, so that erasure finds the call.
-
-    The link precedes whatever the call stores. A call that only reuses a result gets one too.
-    """
-    if outer is not None:
-        outer_callee = callee_key(outer[0], encode_key(outer[1]))
-        link = CallRecord(b"", spec.kind, encoded_key, spec.name, is_keyed=True, outer=outer_callee)
-        yield supersede(Row(b"", 0, link), ctx.now())  # This conflicts if the link exists.
 
 
 def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
@@ -91,45 +80,59 @@ def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps
             raise errors.LimitExceededError(delayed.name() or permit.spec.name, delayed.retry_at) from None
 
 
-def _store_failure(recorder: Recorder, call: CallRecord, permit: Permit, failure: Failure) -> Steps[None]:
-    """Report a failed attempt. A storage error is ignored, because the caller should see the original exception."""
-    fields: dict[str, Any] = yield from recorder.report(call, failure.error, is_lookup=failure.is_lookup)
-    with contextlib.suppress(errors.JournalError):
-        if isinstance(failure.error, errors.RetryAfter):
-            yield from permit.hold(failure.error)
-        yield from recorder.record(call, **fields)
+class _CallOutsideJob(Call[C]):
+    """A call by the application, or inside an effect or step. `arguments` is the JSON of the stored `values`."""
+
+    def __init__(self, app: AppContext, call: C, spec: CallSpec, values: Any, arguments: bytes | None = None) -> None:
+        record = CallRecord(
+            b"",
+            spec.kind,
+            call.encoded_key,
+            spec.name,
+            is_keyed=True,
+            arguments=arguments,
+            has_excluded=spec.has_excluded,
+        )
+        super().__init__(Recorder(app, call.ctx), call, spec, record, lambda: values)
+
+    def _link(self, outer: tuple[str, errors.Key] | None) -> Steps[None]:
+        """Record that the effect or step with the kind and key in `outer` makes this call, so that erasure finds it.
+
+        The link precedes whatever the call stores. A call that only reuses a result gets one too.
+        """
+        if outer is not None:
+            outer_callee = callee_key(outer[0], encode_key(outer[1]))
+            link = CallRecord(b"", self.spec.kind, self.record.key, self.spec.name, is_keyed=True, outer=outer_callee)
+            yield supersede(Row(b"", 0, link), self.call.ctx.now())  # This conflicts if the link exists.
+
+    def _store_failure(self, failure: Failure) -> Steps[None]:
+        """Report a failed attempt. A storage error is ignored, because the caller should see the original exception."""
+        fields: dict[str, Any] = yield from self.recorder.report(
+            self.record, failure.error, is_lookup=failure.is_lookup
+        )
+        with contextlib.suppress(errors.JournalError):
+            if isinstance(failure.error, errors.RetryAfter):
+                yield from self.permit.hold(failure.error)
+            yield from self.recorder.record(self.record, **fields)
 
 
-class DirectCall(AppCall):
+class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     """A call of an effect outside a job. It makes one attempt. A worker later reconciles an unknown outcome."""
 
     wait_seconds = None
 
-    def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, arguments: bytes, values: Any) -> None:
-        super().__init__(app, call, spec, Permit(app, spec, call.encoded_key, lambda: values))
-        self._recorder = Recorder(app, call.ctx)
-        self._record = CallRecord(
-            job=b"",
-            kind="effect",
-            key=call.encoded_key,
-            name=spec.name,
-            is_keyed=spec.is_keyed,
-            arguments=arguments,
-            has_excluded=spec.has_excluded,
-        )
-        self._restore: RestoredRow | None = None
-
-    def run(self, root: int = 0) -> Steps[Any]:
+    def run(self, outer: tuple[str, errors.Key] | None, root: int) -> Steps[Any]:
         """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
+        yield from self._link(outer)
         self.permit.counts()
         if root:
-            self._restore = yield from self.find_restore(root)
+            self.restore = yield from self.find_restore(root)
         try:
-            attempt = partial(_when_permitted, self._recorder.app, self.permit, self._attempt)
-            state = yield from despite_retention(self.call.ctx, self._record, attempt)
+            attempt = partial(_when_permitted, self.app, self.permit, self._attempt)
+            state = yield from despite_retention(self.call.ctx, self.record, attempt)
         except Exception:
             if self.failure is not None:
-                yield from _store_failure(self._recorder, self._record, self.permit, self.failure)
+                yield from self._store_failure(self.failure)
             raise
         if state.record.phase is UNCERTAIN:
             return self.uncertain(state)
@@ -138,80 +141,68 @@ class DirectCall(AppCall):
         except TypeError:
             if state.record.via is VIA_RESOLVE:  # This record allows the operator to correct the result.
                 with contextlib.suppress(errors.JournalError):
-                    yield from self._recorder.record(self._record, outcome=state.position, due_at=None)
+                    yield from self.recorder.record(self.record, outcome=state.position, due_at=None)
             raise
 
     def _attempt(self) -> Steps[Row[EffectEntry]]:
         self.failure = None
         state = yield self.call.read_state()
-        mark = self._restore
+        mark = self.restore
         if mark is not None and (state is None or (state.position <= mark.head and not is_open(state))):
-            if found := (yield from self._probe(state, mark)):
-                return found
-            self.probes, self._restore = False, None
+            self.probes = True  # Look for an attempt that the restore has lost.
+            try:
+                return (yield from self.settle(state))
+            except errors.EffectUnresolvedError as error:
+                if error.reason != "restored" or not mark.confirmed_at:
+                    raise
+            self.probes, self.restore = False, None
         return (yield from self.settle(state))
-
-    def _probe(self, state: Row[EffectEntry] | None, mark: RestoredRow) -> Steps[Row[EffectEntry] | None]:
-        """Look for an attempt that a restore has lost. Return its outcome, or `None` if the effect may run."""
-        self.probes = True
-        try:
-            return (yield from self.settle(state))
-        except errors.EffectUnresolvedError as error:
-            if error.reason != "restored" or not mark.confirmed_at:
-                raise
-        return None
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
         """Store the arguments with the intent."""
-        fields = {"arguments": self._record.arguments, "due_at": 0, "failed_lookups": 0, "error": None}
-        return self._recorder.commit_intent(Update(self._record, fields), write, self.permit)
+        fields = {"arguments": self.record.arguments, "due_at": 0, "failed_lookups": 0, "error": None}
+        return self.recorder.commit_intent(Update(self.record, fields), write, self.permit)
 
     def commit_success(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the outcome, and cancel the workers' later check of this call.
 
         The new `CallRecord` omits the arguments, which might not fit into the disk space reserved for outcomes.
         """
-        return self._recorder.record(self._record, write, arguments=None, due_at=None)
+        return self.recorder.record(self.record, write, arguments=None, due_at=None)
 
 
-class DirectStep:
+class DirectStep(_CallOutsideJob[StepCall]):
     """A call of a step outside a job, and its `StepSupervisor`. It makes one attempt."""
 
-    def __init__(self, app: AppContext, call: StepCall, spec: CallSpec, values: Any) -> None:
-        self._call = call
-        self._spec = spec
-        self._permit = Permit(app, spec, call.encoded_key, lambda: values)
-        self._recorder = Recorder(app, call.ctx)
-        self._record = CallRecord(job=b"", kind="step", key=call.encoded_key, name=spec.name, is_keyed=True)
-
-    def run(self) -> Steps[Any]:
+    def run(self, outer: tuple[str, errors.Key] | None) -> Steps[Any]:
         """Return the step's result."""
-        return despite_retention(self._call.ctx, self._record, self._result)
+        yield from self._link(outer)
+        return (yield from despite_retention(self.call.ctx, self.record, self._result))
 
     def _result(self) -> Steps[Any]:
-        result = yield from self._call.read()
+        result = yield from self.call.read()
         if result is None:
-            self._permit.counts()
-            attempt = partial(self._call.settle, self)
+            self.permit.counts()
+            attempt = partial(self.call.settle, self)
             try:
-                result = yield from _when_permitted(self._recorder.app, self._permit, attempt)
+                result = yield from _when_permitted(self.app, self.permit, attempt)
             except CallbackError as wrapper:
                 error: Any = wrapper.error
-                yield from _store_failure(self._recorder, self._record, self._permit, Failure(error))
-                if is_permanent(self._spec, error):
-                    text = redaction.error_text(error, self._call.ctx.redact)
-                    raise errors.EffectFailedError(self._call.key, text, is_final=True) from error
+                yield from self._store_failure(Failure(error))
+                if is_permanent(self.spec, error):
+                    text = redaction.error_text(error, self.call.ctx.redact)
+                    raise errors.EffectFailedError(self.call.key, text, is_final=True) from error
                 raise
-        self._call.check_request(result)
-        return self._call.value(result)
+        self.call.check_request(result)
+        return self.call.value(result)
 
     def before_run(self) -> Steps[None]:
         """Take the step's limits."""
-        return self._permit.take(self._permit.pauses())
+        return self.permit.take(self.permit.pauses())
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""
-        return self._recorder.record(self._record, write, error=None)
+        return self.recorder.record(self.record, write, error=None)
 
     def may_cancel(self) -> bool:
         """Return false: like `Journal.step`, the call finishes even if its caller is cancelled."""
@@ -222,9 +213,8 @@ class BackgroundLookup(AppCall):
     """A worker's check of an effect that was called directly, or by a job that has finished."""
 
     def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, row: Row[CallRecord], values: Any) -> None:
-        super().__init__(app, call, spec, Permit(app, spec, call.encoded_key, values))
+        super().__init__(Recorder(app, call.ctx), call, spec, row.record, values)
         self._row = row
-        self._recorder = Recorder(app, call.ctx)
         self._resend_after: int | None = None
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
@@ -233,7 +223,7 @@ class BackgroundLookup(AppCall):
             raise AttemptRefused
         yield from self.permit.release()
         taker = self.permit.taker(write.records[-1].at, self.permit.pauses())
-        return (yield from self._recorder.record_all([], write, taker))
+        return (yield from self.recorder.record_all([], write, taker))
 
     def confirm_start(self) -> Steps[None]:
         """Wait in place, because the intent has used up the operator's request."""
@@ -245,16 +235,15 @@ class BackgroundLookup(AppCall):
 
     def run(self) -> Steps[None]:
         """Reconcile the effect if it is open, or resend it on request. Then record when to check it again."""
-        ctx, call = self.call.ctx, self._row.record
         fields: dict[str, Any] = {"due_at": None, "traceback": None}
-        state = yield Read(partial(read_effect, encoded_key=call.key))
-        if resuming.is_resend_due(call, state):
+        state = yield Read(partial(read_effect, encoded_key=self.record.key))
+        if resuming.is_resend_due(self.record, state):
             self._resend_after = state.position
         if self._resend_after or is_open(state):
             fields |= yield from self._check(state)
         if self.failure is not None:
-            fields |= yield from self._recorder.report(call, self.failure.error, is_lookup=self.failure.is_lookup)
-        yield supersede(self._row, ctx.now(), **fields)
+            fields |= yield from self.recorder.report(self.record, self.failure.error, is_lookup=self.failure.is_lookup)
+        yield supersede(self._row, self.call.ctx.now(), **fields)
 
     def _check(self, state: Row[EffectEntry]) -> Steps[dict[str, Any]]:
         started_at = self.call.ctx.now()
@@ -281,7 +270,7 @@ class BackgroundLookup(AppCall):
         retry, now = self.spec.retry, self.call.ctx.now()
         if retry_at := getattr(error, "retry_at", None):
             return {"due_at": retry_at}
-        failed = self._row.record.failed_lookups + 1
+        failed = self.record.failed_lookups + 1
         delay = retry.delay(failed, self.app.random())
         if self.failure is not None and isinstance(self.failure.error, errors.RetryAfter):
             yield from self.permit.hold(self.failure.error)

@@ -156,6 +156,7 @@ class Execution:
         The generator returns `Suspended` instead of raising it, because a cancelled caller may no longer be waiting.
         """
         open_call.notes = list(self.recorder.notes.copy().values())
+        self.replay.start(open_call)
         return self._run(open_call, steps)
 
     def _run(self, open_call: OpenCall, steps: Steps[T]) -> Steps[T | Suspended | errors.Cancelled]:

@@ -39,7 +39,6 @@ class History:
         self.last_wait: CallRecord | None = None
         self.submitted: dict[str, dict[str, OperationRecord]] = {}
         self._job = job
-        self._by_arguments: dict[tuple[str, bytes | None], list[CallRecord]] = {}
 
     def read(self, reader: Reader) -> None:
         """Read the calls, their results and the values that they have taken."""
@@ -50,7 +49,6 @@ class History:
         effects = [call for call in calls if call.kind == "effect"]
         states = reading.read_effects(reader, [call.key for call in effects])
         for call, state in zip(effects, states, strict=True):
-            self._by_arguments.setdefault((call.name, call.arguments), []).append(call)
             if state is not None:
                 self.results[call_id(call)] = state
 
@@ -85,10 +83,6 @@ class History:
     def note_skipped(self, row: Row[CallRecord]) -> None:
         """Treat a call as skipped before that is committed. A branch that reaches it then records that it is not."""
         self.remember(replace(row, record=replace(row.record, is_skipped=True)))
-
-    def effects_like(self, call: CallRecord) -> list[CallRecord]:
-        """Return the calls of an effect with the same arguments that earlier executions made, under any key."""
-        return self._by_arguments.get((call.name, call.arguments), [])
 
     def requirements(self) -> tuple[str, ...]:
         """Return the `declaration` of each effect and step that the job has called."""

@@ -188,13 +188,6 @@ class Matcher:
         return first_position(self._history.calls[call_id(call)])
 
 
-def digests_of(identity: Identity | None) -> tuple[tuple[str, bytes], ...]:
-    """Return `CallRecord.digests` for a call."""
-    if identity is None:
-        return ()
-    return tuple(identity.digests.items())
-
-
 def split_arguments(arguments: bytes | None) -> dict[str, bytes]:
     """Return the JSON of each argument in `CallRecord.arguments`."""
     parts = msgspec.json.decode(arguments or b"{}", type=dict[str, msgspec.Raw])

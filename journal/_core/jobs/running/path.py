@@ -80,8 +80,9 @@ def _check_excluded(execution: Execution, identity: Identity) -> None:
 
 def _check_key_is_stable(execution: Execution, call: CallRecord) -> None:
     """Park the job if it may already have performed an effect with `once_per` under another key."""
-    for earlier in execution.history.effects_like(call):
-        if call_id(earlier) in execution.replay.unreached and execution.history.may_have_happened(earlier):
+    for earlier in execution.replay.unreached.copy().values():
+        is_alike = (earlier.kind, earlier.name, earlier.arguments) == (call.kind, call.name, call.arguments)
+        if is_alike and execution.history.may_have_happened(earlier):
             reason = (
                 f"the same call now has the key {decode_key(call.key)!r}, which would repeat it; "
                 "make once_per= return the original key, using only its arguments"
@@ -159,10 +160,12 @@ def check_path(execution: Execution, open_call: OpenCall, action: str, call: Cal
             execution.replay.skippable.pop(name, None)
 
 
-def check_new_wait(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
-    """Park the job if older code would put a new wait in the place of one that newer code has started."""
+def begin_new_wait(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
+    """Start a wait that has no record. Park the job if it takes the place of one that newer code has started."""
     if open_call.is_main and (bypassed := execution.replay.bypassed_wait()):
         raise diverge(execution, f"wait for {call.name!r}", Missing(bypassed, is_certain=True), call)
+    execution.new_waits.add(call_id(call))
+    execution.stop_if_dry()
 
 
 def count_renames(execution: Execution, call: CallRecord) -> CallRecord:

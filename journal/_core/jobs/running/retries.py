@@ -1,10 +1,10 @@
-"""Counts attempts and schedules the next one. Also what all calls of effects share, inside a job or not."""
+"""Counts attempts and schedules the next one. Also what all calls of effects and steps share, inside a job or not."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -14,16 +14,20 @@ from journal._codec.keys import encode_key
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
 from journal._core.effects.protocol import EffectCall
+from journal._core.effects.steps import StepCall
 from journal._core.jobs.limits.permits import Delayed, Permit
-from journal._core.jobs.model.declarations import AppContext, CallSpec
+from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.branches import call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
+from journal._core.jobs.running.recording import Recorder
 from journal._core.requests import Read, Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write, read_restored
 from journal._support.marks import is_after_action, is_misuse, is_nested
 from recovery.retry import Retry
+
+C = TypeVar("C", bound=EffectCall | StepCall)
 
 THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 """`RetryAfter` uses no attempts, so a call is exhausted once its delays add up to this. Other waits do not count."""
@@ -82,23 +86,36 @@ def is_permanent(spec: CallSpec, error: BaseException) -> bool:
     return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | errors.RetryAfter)
 
 
-class AppCall(ABC):
+class Call(Generic[C]):
+    """One call of an app's effect or step. `record` is what it stores if it has no record yet.
+
+    `values` returns its arguments by name. It and `in_job` are for the `Permit`.
+    """
+
+    def __init__(
+        self, recorder: Recorder, call: C, spec: CallSpec, record: CallRecord, values: Callable[[], Any], **in_job: Any
+    ) -> None:
+        self.app = recorder.app
+        self.recorder = recorder
+        self.call = call
+        self.spec = spec
+        self.record = record
+        self.permit = Permit(self.app, spec, call.encoded_key, values, **in_job)
+
+
+class AppCall(Call[EffectCall], ABC):
     """The base of an app's effect calls. Subclasses complete it to a `Supervisor`, which documents the methods.
 
     Attributes:
         failure: The exception of the last attempt or lookup, until it is reported.
+        restore: The restore that may have lost an attempt, until a lookup has ruled that out.
     """
 
     wait_seconds: float | None = 0
-
-    def __init__(self, app: AppContext, call: EffectCall, spec: CallSpec, permit: Permit) -> None:
-        self.app = app
-        self.call = call
-        self.spec = spec
-        self.permit = permit
-        self.may_repeat = True
-        self.probes = False
-        self.failure: Failure | None = None
+    may_repeat = True
+    probes = False
+    failure: Failure | None = None
+    restore: RestoredRow | None = None
 
     def classify(self, error: Exception) -> str | None:
         """Return the reason under which an exception from the function is recorded, if it was declared."""
@@ -191,40 +208,31 @@ class AppCall(ABC):
             raise errors.EffectUncertainError(self.call.key, record_of(state))
 
 
-class Budget:
+class Budget(msgspec.Struct, frozen=True):
     """The retry counters of one call in a job. Methods that count something return the `CallRecord` fields to store."""
 
-    def __init__(self, execution: Execution, call: CallRecord, retry: Retry) -> None:
-        self._execution = execution
-        self._call = call
-        self._retry = retry
+    execution: Execution
+    call: CallRecord
+    retry: Retry
 
     def current(self) -> CallRecord:
         """Return a record with the call's counters. They start again after `Job.retry`."""
-        known = self._execution.history.record_of(self._call)
-        return known if known and known.generation == self._execution.job.generation else self._call
-
-    def runs(self) -> int:
-        """Return the number of attempts."""
-        return self.current().runs
-
-    def failed_lookups(self) -> int:
-        """Return the number of failed lookups."""
-        return self.current().failed_lookups
+        known = self.execution.history.record_of(self.call)
+        return known if known and known.generation == self.execution.job.generation else self.call
 
     def allows_run(self) -> bool:
         """Return whether another attempt may start."""
-        return self._retry.allows(self.runs())
+        return self.retry.allows(self.current().runs)
 
     def allows_lookup(self) -> bool:
         """Return whether another lookup may follow a failed one."""
-        return self._retry.allows(self.failed_lookups())
+        return self.retry.allows(self.current().failed_lookups)
 
     def counted(self, *, runs: int = 0, failed_lookups: int = 0) -> dict[str, Any]:
         """Add to the counters."""
         last = self.current()
         return {
-            "generation": self._execution.job.generation,
+            "generation": self.execution.job.generation,
             "runs": last.runs + runs,
             "failed_lookups": last.failed_lookups + failed_lookups,
             "throttled_for": last.throttled_for,
@@ -239,7 +247,7 @@ class Budget:
         """Note a `RetryAfter`. If those before it add up to a day, use up the attempts or the lookups."""
         fields = self.counted(runs=runs)
         if fields["throttled_for"] >= THROTTLED_NS_MAX:
-            fields["failed_lookups" if is_lookup else "runs"] = self._retry.attempts
+            fields["failed_lookups" if is_lookup else "runs"] = self.retry.attempts
         fields["throttled_for"] += nanoseconds(error.delay)
         return fields
 

@@ -167,25 +167,15 @@ class Submitter(msgspec.Struct, frozen=True):
         if new:
             execution.stop_if_dry()
             by_id = yield from self._append(new, delay, execution, calls)
-            existing = [
-                Update(calls[op_id], {"answer": (epoch,)})
-                for op_id, epoch in by_id.items()
-                if not _epoch_of(execution, calls[op_id])
-            ]
-            if existing:
-                watches = yield from self._watches(execution, by_id, calls)
-                yield from execution.recorder.record_all(existing + watches)
+            if existing := {op_id: epoch for op_id, epoch in by_id.items() if not _epoch_of(execution, calls[op_id])}:
+                updates = [Update(calls[op_id], {"answer": (epoch,)}) for op_id, epoch in existing.items()]
+                watches = yield from self._watches(execution, existing)
+                yield from execution.recorder.record_all(updates + watches)
         return [_epoch_of(execution, calls[op_id]) for op_id, _ in items]
 
-    def _watches(
-        self, execution: Execution, epochs: dict[str, int], calls: dict[str, CallRecord]
-    ) -> Steps[list[Update]]:
+    def _watches(self, execution: Execution, epochs: dict[str, int]) -> Steps[list[Update]]:
         """Return the records that make retention keep the jobs that another caller had already submitted."""
-        names = [
-            reading.JobName(self.handler.name, op_id, epoch, self.handler.stream)
-            for op_id, epoch in epochs.items()
-            if not _epoch_of(execution, calls[op_id])
-        ]
+        names = [reading.JobName(self.handler.name, *each, self.handler.stream) for each in epochs.items()]
         rows = yield Read(partial(reading.find_jobs, names=names), is_long=len(names) > 1)
         jobs = [keys.key_of(row.record) for row in rows if row is not None]
         return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]

@@ -21,7 +21,7 @@ from journal._core.jobs.running.blocking import block
 from journal._core.jobs.running.branches import Missing, OpenCall, Wait, call_id
 from journal._core.jobs.running.cancellation import check_cancelled, offer_cancellation
 from journal._core.jobs.running.execution import Execution
-from journal._core.jobs.running.path import check_new_wait, count_renames, diverge
+from journal._core.jobs.running.path import begin_new_wait, count_renames, diverge
 from journal._core.jobs.running.recording import Update
 from journal._core.log.restores import last_restore
 from journal._core.requests import Read, Steps
@@ -84,19 +84,12 @@ def _begin(
     yield from execution.reach(open_call, call)
     yield from check_cancelled(execution, open_call, call)
     if known is None:
-        _begin_new(execution, open_call, call)
+        begin_new_wait(execution, open_call, call)
         call = count_renames(execution, call)
     elif timeout is not None and known.due_at is None and known.answer is None and not execution.is_dry:
         # The code has gained the timeout since the wait started.
         yield from execution.recorder.record(call, due_at=to_deadline(timeout, option, execution.ctx.now()))
     return execution.history.record_of(call) or call
-
-
-def _begin_new(execution: Execution, open_call: OpenCall, call: CallRecord) -> None:
-    """Start a wait that has no record."""
-    check_new_wait(execution, open_call, call)
-    execution.new_waits.add(call_id(call))
-    execution.stop_if_dry()
 
 
 def _is_due(execution: Execution, call: CallRecord) -> bool:
@@ -160,13 +153,12 @@ def wait_for(
     """Take the next delivered value of a name, or wait for one until the timeout. See `App.wait_for`."""
     codec = execution.ctx.codec.of(returns, "returns")
     call = yield from _begin(execution, open_call, name, "", timeout, "timeout")
-    inbox = execution.history.inbox
     if call.answer is not None:
         yield from execution.take_turn(open_call, call)
         answer = call.answer
     else:
         answer = yield from _take_value(execution, open_call, call, codec)
-    event = inbox.value_at(answer[0]) if answer else None
+    event = execution.history.inbox.value_at(answer[0]) if answer else None
     if event is None:
         if default is ...:
             raise WaitTimeoutError(call.name)
@@ -252,7 +244,7 @@ def wait_for_job(execution: Execution, open_call: OpenCall, name: JobName, find:
         yield from execution.take_turn(open_call, known)
         return target
     if known is None:
-        _begin_new(execution, open_call, call)
+        begin_new_wait(execution, open_call, call)
     topic = known.sources[0] if known and known.sources else b""
     if is_replayed and topic and target is None and ("watch", topic[1:]) not in execution.history.calls:
         finished = {}  # `History` has found this child unfinished, and retention keeps it.
