@@ -56,8 +56,9 @@ _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "han
 """Fields compared for every line that refers to a position."""
 _OPERATION_FIELDS: Final = ("stream", "sequence", "op_id", "actor")
 """Fields that the line of an operation must have, unless they are `None`."""
+_JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
 _RECORD_FIELDS: Final = (
-    *("status", "operation_position", "due_at", "effect", "step", "wait", "note"),  # of jobs
+    *_JOB_FIELDS,
     *_IDENTITY_FIELDS,
     "kind",
     "actor",
@@ -144,8 +145,10 @@ def providers(
             redact = app._options.get("redact")  # noqa: SLF001 - private to users
             common.fail(f"the audit did not finish: {error_text(error, redact)}")
     for finding in findings:
-        # A proof can be any object.
-        common.print_item(msgspec.to_builtins(finding, enc_hook=repr), f"{finding.kind}: {finding.problem}", as_json)
+        if as_json:
+            common.print_json(msgspec.to_builtins(finding, enc_hook=repr))  # A result can be any object.
+        else:
+            common.print_line(f"{finding.kind}: {finding.problem}")
     common.conclude(bool(findings), "no differences found", as_json)
 
 

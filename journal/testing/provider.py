@@ -56,7 +56,7 @@ class Provider(Protocol):
     each effect was performed, so that the test can find duplicated and lost effects. Your service runs in child
     processes during the test, so store the counts in a file or a server.
 
-    "Provider" is the test kit's name for a provider. `FakeProvider` is a ready-made implementation.
+    `FakeProvider` is a ready-made implementation.
     """
 
     def deliveries(self) -> Mapping[Any, int]:

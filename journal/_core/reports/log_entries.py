@@ -182,7 +182,7 @@ def _call_fields(call: records.CallRecord) -> dict[str, Any]:
 def _event_fields(event: records.MessageRecord) -> dict[str, Any]:
     fields = _job_identity(event.job) | {"wait": event.name}
     if event.id is not None:
-        fields["event_id"] = event.id
+        fields["message_id"] = event.id
     if event.value is None and event.error is not None:
         fields.update(outcome="unread", error=event.error)
     elif event.value is None:
