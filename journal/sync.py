@@ -206,6 +206,7 @@ class Journal(JournalBase):
                 `replica`.
             IdentityConflictError: The `op_id` was already used with a different operation or actor.
             SequenceConflictError: `expected` differs from `j.sequence(stream)`.
+            ValueError: `stream` or `op_id` is empty or too long. Another type than `str` raises `TypeError`.
         """
         (result,) = self._run(
             append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
@@ -979,6 +980,9 @@ class Journal(JournalBase):
 
         Until then, calling an effect that has no record only runs its `reconcile` lookup. If that finds nothing, the
         call raises `EffectUnresolvedError` with the reason "restored", and records nothing.
+
+        Afterwards, `recover` still looks up each effect of an operation from before the confirmation, and runs it only
+        if the lookup finds nothing. `effect` and `run_effect` do not.
         """
         self._run(resolution.confirm_restored(self._ctx))
 

@@ -118,7 +118,9 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
     if restored.without_lookup:
         lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")
         lines.append("If one of these happened after the backup, it happens again. Check them with their providers.")
-    lines.append("Calls outside a job, and jobs that you submit after the confirmation, are not looked up.")
+    lines.append(
+        "Calls outside a job or recover(), and work that you submit after the confirmation, are not looked up."
+    )
     return lines
 
 

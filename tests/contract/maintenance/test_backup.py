@@ -357,6 +357,39 @@ def test_recovery_of_copy_reconciles_and_holds_new_effects(
 # Confirmation
 
 
+@pytest.mark.parametrize("concurrency", [1, 3])
+def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
+    j: Journal, open_journal: Open, destination: Path, provider: FileProvider, concurrency: int
+) -> None:
+    looked_up = []
+
+    def find(key: str) -> Any:
+        looked_up.append(key)
+        return provider.find(key)
+
+    def intents(committed: Any) -> list[Intent]:
+        key = committed.op_id
+        return [Intent(key, lambda: provider.deliver(key), lambda _: find(key))]
+
+    append(j, "unsent")
+    append(j, "sent")
+    j.backup(destination)
+    provider.deliver("sent")
+    provider.deliver("appended again")
+    restored_journal = open_journal(destination)
+    append(restored_journal, "appended again")
+    restored_journal.confirm_restored()
+    restored_journal.close()
+    restored_journal = open_journal(destination)
+    append(restored_journal, "new")
+
+    settled = restored_journal.recover(intents=intents, concurrency=concurrency)
+
+    assert (settled.ran, settled.reconciled, settled.stopped) == (2, 2, None)
+    assert sorted(looked_up) == ["appended again", "sent", "unsent"]
+    assert [len(provider.deliveries(key)) for key in ("unsent", "sent", "appended again", "new")] == [1, 1, 1, 1]
+
+
 def test_confirmation_is_durable_and_idempotent(
     j: Journal, open_journal: Open, destination: Path, copy: Copier, clock: Clock
 ) -> None:
