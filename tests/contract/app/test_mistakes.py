@@ -72,7 +72,7 @@ def test_errors_give_the_fix_for_an_app(app: Any) -> None:
         app.effect(send)
     with pytest.raises(RuntimeError, match=r"submit\(\)"):
         handler(1)
-    with pytest.raises(TypeError, match=r"job's id.*str\(\)"):
+    with pytest.raises(TypeError, match=r"id must be a str.*str\(\)"):
         handler.submit(1, id=7)
     with pytest.raises(TypeError, match="annotation"):
         app.step(name="delay", once_per=by_order)(lambda order: timedelta(order))(1)  # noqa: PLW0108 - names the argument
