@@ -982,7 +982,7 @@ class Journal(JournalBase):
         call raises `EffectUnresolvedError` with the reason "restored", and records nothing.
 
         Afterwards, `recover` still looks up each effect of an operation from before the confirmation, and runs it only
-        if the lookup finds nothing. `effect` and `run_effect` do not.
+        if the lookup finds nothing once the `grace` period after the restore has ended. `effect` and `run_effect` do not.
         """
         self._run(resolution.confirm_restored(self._ctx))
 

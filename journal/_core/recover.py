@@ -91,7 +91,7 @@ class _Recovery(Walker):
         self._pages = pages
         self._stream = stream
         self._head = 0
-        self._restored_through = 0  # The last operation whose effects a restore may have lost.
+        self._restore: records.RestoredRow | None = None
         self._reported_at = -math.inf
         self._finds_orphans = finds_orphans
         self._read_error: Exception | None = None
@@ -102,8 +102,7 @@ class _Recovery(Walker):
         """Drain the outbox, walk the operations that the log then has, and log the result."""
         yield from outbox.drain(self._ctx, hooks)
         self._head = yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor))
-        if mark := (yield from last_restore(self._ctx)):
-            self._restored_through = mark.confirmed_head if mark.confirmed_at else self._head
+        self._restore = yield from last_restore(self._ctx)
         settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
@@ -129,7 +128,9 @@ class _Recovery(Walker):
     def prepare(self, intent: Intent, position: int) -> EffectCall:
         is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
         call = new_call(self._ctx, intent, records.IDEMPOTENT if is_repeatable else records.AT_MOST_ONCE, position)
-        call.looks_up_first = intent.reconcile is not None and position <= self._restored_through
+        mark = self._restore
+        if mark and intent.reconcile is not None and (not mark.confirmed_at or position <= mark.confirmed_head):
+            call.restore = mark
         return call
 
     def prefetch(self, operations: list[Operation]) -> requests.Steps[None]:

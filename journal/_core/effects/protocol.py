@@ -60,6 +60,7 @@ from journal._format.records import (
     EffectEntry,
     Guarantee,
     Phase,
+    RestoredRow,
 )
 from journal._store import (
     EFFECTS,
@@ -145,8 +146,7 @@ class EffectCall(msgspec.Struct):
         lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
         has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
         function: The function of an `App`'s effect, which `intent.run` calls.
-        looks_up_first: Whether a restore may have lost an attempt, so that even after its confirmation a lookup has to
-            precede the run.
+        restore: The restore that may have lost an attempt, until a lookup has ruled that out. `recover` sets it.
     """
 
     ctx: Context
@@ -172,7 +172,7 @@ class EffectCall(msgspec.Struct):
     supervisor: Supervisor | None = None
     has_large_result: bool = False
     function: Any = None
-    looks_up_first: bool = False
+    restore: RestoredRow | None = None
 
     def mismatch(self, entry: EffectEntry) -> str | None:
         """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""
@@ -213,7 +213,7 @@ class EffectCall(msgspec.Struct):
         """Reuse, run or reconcile the effect. Return the row of its accepted or uncertain outcome, or raise."""
         store = self.ctx.store
         state: Any = None
-        must_read = self.hint is not None or store.is_restored or self.looks_up_first or not store.owner
+        must_read = self.hint is not None or store.is_restored or self.restore is not None or not store.owner
         while self.lease is None:
             if must_read and (state := (yield self.read_state())) is not None:
                 self._check_binding(state)
@@ -395,8 +395,8 @@ class EffectCall(msgspec.Struct):
         restored = (yield Read(read_restored)) if self.ctx.store.is_restored else None
         self.incarnation = restored.incarnation if restored else ""
         if restored is not None and not restored.confirmed_at:
-            self.looks_up_first = False  # The effect is looked up and then held anyway.
-        probes = self.looks_up_first or (self.supervisor is not None and self.supervisor.probes)
+            self.restore = None  # The effect is looked up and then held anyway.
+        probes = self.restore is not None or (self.supervisor is not None and self.supervisor.probes)
         is_unconfirmed = probes or (restored is not None and not restored.confirmed_at)
         phase = ledger.phase_of(state)
         if state is None or phase == "none" or (state.record.reason == "passed" and state.record.via is None):
@@ -474,7 +474,7 @@ class EffectCall(msgspec.Struct):
         Return the receipt, or `None` if nothing was written. The caller must then commit `outcome` alone.
         """
         hint = self.hint
-        may_have_run = self.ctx.store.is_restored or self.looks_up_first
+        may_have_run = self.ctx.store.is_restored or self.restore is not None
         if may_have_run or self.ctx.unsent or (hint is not None and not self._can_restart(hint.record)):
             return None
         try:
@@ -645,8 +645,12 @@ class EffectCall(msgspec.Struct):
                 advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
                 yield from self._stay_open(state, "proof-rejected", error, advice=advice)
                 return None
-        elif is_probe and self.looks_up_first:
-            self.looks_up_first = False
+        elif is_probe and self.restore is not None:
+            quiet_at = self.restore.at + self.grace()  # Until then, a lost attempt's request may still arrive.
+            if asked_at < quiet_at:
+                yield from self._stay_open(state, "too-early", absence, retry_at=quiet_at)
+            else:
+                self.restore = None
             return None
         else:
             quiet_at = 0 if reconcile is None else _quiet_at(entry, owner)

@@ -359,7 +359,7 @@ def test_recovery_of_copy_reconciles_and_holds_new_effects(
 
 @pytest.mark.parametrize("concurrency", [1, 3])
 def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
-    j: Journal, open_journal: Open, destination: Path, provider: FileProvider, concurrency: int
+    j: Journal, open_journal: Open, destination: Path, provider: FileProvider, clock: Clock, concurrency: int
 ) -> None:
     looked_up = []
 
@@ -369,13 +369,12 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
 
     def intents(committed: Any) -> list[Intent]:
         key = committed.op_id
-        return [Intent(key, lambda: provider.deliver(key), lambda _: find(key))]
+        return [Intent(key, lambda: provider.deliver(key), lambda _: find(key), grace=30)]
 
     append(j, "unsent")
     append(j, "sent")
     j.backup(destination)
     provider.deliver("sent")
-    provider.deliver("appended again")
     restored_journal = open_journal(destination)
     append(restored_journal, "appended again")
     restored_journal.confirm_restored()
@@ -383,10 +382,14 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     restored_journal = open_journal(destination)
     append(restored_journal, "new")
 
+    early = restored_journal.recover(intents=intents, limit=3, concurrency=concurrency)
+    assert (early.ran, early.stopped.error.reason) == (0, "too-early")
+    provider.deliver("appended again")  # The request of the lost process arrives late.
+    clock.advance(30 * 10**9)
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
 
-    assert (settled.ran, settled.reconciled, settled.stopped) == (2, 2, None)
-    assert sorted(looked_up) == ["appended again", "sent", "unsent"]
+    assert (settled.ran, settled.stopped) == (2, None)
+    assert "new" not in looked_up
     assert [len(provider.deliveries(key)) for key in ("unsent", "sent", "appended again", "new")] == [1, 1, 1, 1]
 
 
