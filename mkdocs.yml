@@ -1,5 +1,5 @@
 site_name: effect-journal
-site_description: Durable jobs for Python services that act on other systems
+site_description: An event-sourced journal and durable jobs for Python services that act on other systems
 docs_dir: docs
 strict: true
 exclude_docs: |

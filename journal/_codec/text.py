@@ -47,7 +47,7 @@ def format_duration(nanoseconds: int) -> str:
     if nanoseconds < 60_000_000_000:
         return f"{nanoseconds / 1_000_000_000:.3g} s"
     seconds = nanoseconds // _BILLION
-    parts = []
+    parts: list[tuple[int, str]] = []
     for size, unit in _UNITS:
         count, seconds = divmod(seconds, size)
         if count or parts:

@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
@@ -35,13 +35,26 @@ from journal.errors import CorruptRecordError
 from journal.sync import Journal
 from journal.values import JobInfo
 
-if TYPE_CHECKING:
-    from journal.app.worker.dispatcher import Dispatcher
-
 T = TypeVar("T")
 
 _OPENING_THREADS_MAX: Final = 1
 """A session is opened under a lock, so further threads would only wait."""
+
+
+class Worker(Protocol):
+    """What the rest of an app needs from a running worker or call of `recover`."""
+
+    def stop(self) -> None:
+        """Suspend the jobs, and wait for them."""
+
+    def is_on_own_loop(self) -> bool:
+        """Return whether the caller runs on the worker's event loop."""
+
+    def note_submission(self, stream: str) -> None:
+        """Look for new operations in a stream."""
+
+    def note_change(self) -> None:
+        """Look for work of any kind."""
 
 
 class Session:
@@ -59,7 +72,7 @@ class Session:
         waiters: The callers of `Job.result`.
     """
 
-    def __init__(self, journal: Journal, registry: Registry, workers: set[Dispatcher]) -> None:
+    def __init__(self, journal: Journal, registry: Registry, workers: set[Worker]) -> None:
         self.journal = journal
         self.handle = journal._handle  # noqa: SLF001 - App is a layer over the same handle
         self.handle.forget_after = registry.periods.forget_after if registry.periods else None
@@ -209,10 +222,10 @@ class SessionOpener:
         self._sessions: dict[int, Session] = {}
         self._openers: dict[int, BoundedPool] = {}
         self._locks: dict[int, threading.RLock] = {}
-        self._workers: dict[int, set[Dispatcher]] = {}
+        self._workers: dict[int, set[Worker]] = {}
 
     @property
-    def workers(self) -> set[Dispatcher]:
+    def workers(self) -> set[Worker]:
         """The running workers of this process, including any that is still waiting for the database."""
         return self._workers.setdefault(os.getpid(), set())
 

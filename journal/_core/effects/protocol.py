@@ -646,9 +646,9 @@ class EffectCall(msgspec.Struct):
                 yield from self._stay_open(state, "proof-rejected", error, advice=advice)
                 return None
         elif is_probe and self.restore is not None:
-            quiet_at = self.restore.at + self.grace()  # Until then, a lost attempt's request may still arrive.
-            if asked_at < quiet_at:
-                yield from self._stay_open(state, "too-early", absence, retry_at=quiet_at)
+            grace_ends_at = self.restore.at + self.grace()  # Until then, a lost attempt's request may still arrive.
+            if asked_at < grace_ends_at:
+                yield from self._stay_open(state, "too-early", absence, retry_at=grace_ends_at)
             else:
                 self.restore = None
             return None

@@ -383,7 +383,8 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     append(restored_journal, "new")
 
     early = restored_journal.recover(intents=intents, limit=3, concurrency=concurrency)
-    assert (early.ran, early.stopped.error.reason) == (0, "too-early")
+    assert early.ran == 0
+    assert "may still arrive" in str(early.stopped)
     provider.deliver("appended again")  # The request of the lost process arrives late.
     clock.advance(30 * 10**9)
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)
