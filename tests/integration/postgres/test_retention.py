@@ -48,6 +48,25 @@ def test_job_is_kept_while_a_replay_would_enqueue_it_again(postgres_url: str) ->
         assert (job.info().status, mailer.attempts) == ("completed", ["bob"])
 
 
+def test_job_that_enqueues_a_forgotten_id_starts_new_work(postgres_url: str) -> None:
+    mailer = Mailer(postgres_url, retention=DAY, forget_after=DAY)
+
+    @mailer.app.handler
+    def remind(to: str) -> None:
+        mailer.clock.advance(2 * DAY)  # No pass of retention sees this time before the submission.
+        with connect(postgres_url) as connection:
+            mailer.fulfil.submit({"actions": [f"mail:{to}"], "text": "hello"}, id="a", connection=connection)
+        mailer.app.wait_for("never")
+
+    with contextlib.closing(mailer.app):
+        mailer.run("a", "mail:ann")
+        remind.submit("bob", id="1")
+        mailer.recover()
+        mailer.recover()
+
+        assert mailer.attempts == ["ann", "bob"]
+
+
 def test_tombstones_survive_moves(new_postgres_url: Callable[[], str], tmp_path: Path) -> None:
     locations: list[Path | str] = [new_postgres_url(), tmp_path / "moved", new_postgres_url()]
     mailer = Mailer(locations[0], retention=0)

@@ -180,15 +180,33 @@ class Submitter(msgspec.Struct, frozen=True):
         jobs = [keys.key_of(row.record) for row in rows if row is not None]
         return [Update(CallRecord(execution.key, "watch", job, self.handler.name), {}) for job in jobs]
 
-    def before_enqueue(self, execution: Execution, open_call: OpenCall, items: Sequence[Item]) -> Steps[None]:
-        """Record that a job is about to enqueue operations. Each replay enqueues them, in case of a rollback."""
+    def before_enqueue(self, execution: Execution, open_call: OpenCall, items: Sequence[Item]) -> Steps[set[str]]:
+        """Record that a job is about to enqueue operations, and return the IDs that need not be enqueued again.
+
+        A replay enqueues those that have not reached the log, in case of a rollback. An entry for one that has could be
+        drained after this job has finished and the ID is forgotten, and would then run again.
+        """
         calls, _ = yield from self.keep_to_path(execution, open_call, self._encode(items))
         execution.stop_if_dry()
-        unrecorded = [Update(call, {}) for call in calls.values() if execution.history.record_of(call) is None]
-        if unrecorded:
-            yield from execution.recorder.record_all(unrecorded)
+        new = {op_id: call for op_id, call in calls.items() if execution.history.record_of(call) is None}
+        if new:
+            yield from self._forget_expired(list(new))  # Once the calls are recorded, they keep their IDs in use.
+            yield from execution.recorder.record_all([Update(call, {}) for call in new.values()])
         else:
             yield from execution.confirm_claim()
+        if replayed := list(calls.keys() - new.keys()):
+            return set((yield Read(partial(_read_operations, stream=self.handler.stream, op_ids=replayed))))
+        return set()
+
+    def _forget_expired(self, op_ids: list[str]) -> Steps[None]:
+        """Forget those of some IDs whose `forget_after` has passed, as `append` does before it uses an ID."""
+        forgetter = self.ctx.forgetter
+        while forgetter is not None and op_ids:
+            rows = yield Read(partial(_read_identities, stream=self.handler.stream, op_ids=op_ids))
+            op_ids = []
+            for op_id, row in rows.items():
+                if (yield from forgetter.forget_id(row, None)):
+                    op_ids.append(op_id)
 
     def keep_to_path(
         self, execution: Execution, open_call: OpenCall, drafts: _Drafts
@@ -244,10 +262,16 @@ def _epoch_of(execution: Execution, call: CallRecord) -> int:
 
 def _read_operations(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, OperationRecord]:
     """Read those of some operations that exist, by ID."""
+    rows = _read_identities(reader, stream, op_ids)
+    return {op_id: tombstones.operation_of(row).record for op_id, row in rows.items()}
+
+
+def _read_identities(reader: Reader, stream: str, op_ids: list[str]) -> dict[str, store.Row[Any]]:
+    """Read the operation or the tombstone of each ID that has one."""
     epoch = read_epoch(reader, stream).number
     wanted = {op_id: store.identity_key(stream, epoch, op_id) for op_id in op_ids}
     found = reading.get_all(reader, wanted.values())
-    return {op_id: tombstones.operation_of(row).record for op_id, key in wanted.items() if (row := found[key])}
+    return {op_id: row for op_id, key in wanted.items() if (row := found[key])}
 
 
 def _retired(handler: HandlerSpec) -> ValueError:
