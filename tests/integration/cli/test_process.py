@@ -141,6 +141,7 @@ def test_closed_standard_stream_does_not_change_the_status(tmp_path: Path, comma
 def test_broken_pipe_exits_quietly(tmp_path: Path, options: list[str]) -> None:
     with journal.open(tmp_path / "journal") as j:
         j.append("orders", 1, op_id="1")
+        j.run_effect("mail", lambda: None)
     name, *rest = options
     reader, writer = os.pipe()
     os.close(reader)
