@@ -45,6 +45,7 @@ def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
     return tmp_path / "journal", log
 
 
+@pytest.mark.slow
 def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     mailer = Mailer(path, logger=json_logger(log), retention=0)

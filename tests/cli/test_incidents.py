@@ -107,6 +107,7 @@ def test_outage_of_bank_and_mailer_is_cleared_with_two_commands(tmp_path: Path, 
         outage.assert_cleared()
 
 
+@pytest.mark.slow
 def test_status_fails_until_the_job_of_a_dead_worker_is_taken_over(tmp_path: Path) -> None:
     abandon_job(tmp_path)
     result = run("status", tmp_path)

@@ -18,6 +18,7 @@ def test_job_cannot_be_changed_without_an_event() -> None:
         supersede(row, 1, status="completed")
 
 
+@pytest.mark.slow
 def test_job_records_are_created_only_in_the_model() -> None:
     """Those of `reading` stand for jobs that have no record, and are never stored as they are."""
     creators = set()

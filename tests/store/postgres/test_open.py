@@ -64,6 +64,7 @@ def test_unreachable_server_is_named() -> None:
     assert_rejected(f"postgresql+psycopg://u:{PASSWORD}@{server}", JournalUnavailableError, server)
 
 
+@pytest.mark.slow
 def test_missing_extra_is_named() -> None:
     code = "import sys; sys.modules['psycopg'] = None; import journal; journal.open(sys.argv[1])"
     command = [sys.executable, "-c", code, f"postgresql://u:{PASSWORD}@h/d"]
