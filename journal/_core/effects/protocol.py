@@ -647,7 +647,7 @@ class EffectCall(msgspec.Struct):
                 return None
         elif is_probe and self.restore is not None:
             grace_ends_at = self.restore.at + self.grace()  # Until then, a lost attempt's request may still arrive.
-            if asked_at < grace_ends_at:
+            if self.grace() and asked_at < grace_ends_at:
                 yield from self._stay_open(state, "too-early", absence, retry_at=grace_ends_at)
             else:
                 self.restore = None

@@ -249,16 +249,17 @@ class Audit:
         key, seen, process = current_attempt().key, current_entry(), call.process
         self.sim.log(f"{call} looks up {key}")
         is_open = seen.phase in (INTENT, RELEASED) or (seen.phase is FAILED and provider.window)
-        is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(process)
+        is_known = seen in self._written_in or seen.phase is RELEASED or self._may_be_lost(call)
         self.sim.check(is_open and is_known, "lookup without an open intent", key)
         self.sim.check(not self._is_in_flight_elsewhere(seen, process), "lookup of an effect in flight", key)
         scope = current_scope.get()
         if scope and not all(lease.is_released for lease in scope.calls):  # Otherwise its caller has left.
             self._lookups[process, key] = (self.position(key), self.sim.now())
 
-    def _may_be_lost(self, process: Process) -> bool:
-        """Return whether a restore may have lost an attempt. Jobs allow for that even after the confirmation."""
-        return process.is_restored or (self.sim.name == "jobs" and read_restored(self.sim.store) is not None)
+    def _may_be_lost(self, call: Call) -> bool:
+        """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after the confirmation."""
+        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "probe"))
+        return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 
     def commit_failed(self, process: Process, write: Pending) -> None:
         """Check a commit's error. A release is a `Decision`; if it fails, the intent stays in flight."""
