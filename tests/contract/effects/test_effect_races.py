@@ -15,7 +15,7 @@ from journal._store import PASSED, OwnerStatus, Pending, Row, Write
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.stubs import Boom, Clock, Stub, unused
-from tests.support.threads import BackgroundCall
+from tests.support.threads import BackgroundCall, wait_until
 
 FULL = JournalFullError("journal", "no space")
 
@@ -255,6 +255,10 @@ def test_recovery_on_a_closed_loop_is_collected_without_errors() -> None:
         loop.run_until_complete(main())
     loop.close()
     del loop
-    gc.collect()
 
+    def is_collected() -> bool:
+        gc.collect()  # A thread of the journal may refer to the task for a moment longer.
+        return bool(report.calls)
+
+    wait_until(is_collected)
     assert set(report.calls) == {("Task was destroyed but it is pending!",)}
