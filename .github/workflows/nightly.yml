@@ -16,7 +16,7 @@ jobs:
         include:
           - { part: other-tests, postgres: 15 }
           - { part: other-tests, postgres: 18 }
-          - { part: coverage, postgres: 18, python: "3.14" }
+          - { part: coverage, postgres: 18 }
           - { part: benchmarks }
           - { part: workflows }
     runs-on: ubuntu-latest
@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python || '3.11' }}
+          python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run ${{ matrix.part }}
         env:
