@@ -243,8 +243,9 @@ class _Recovery(Walker):
         return (yield requests.Callback(function, arguments))
 
     def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> requests.Steps[None]:
+        is_coroutine = is_coroutine_function(function)
         while len(results) < len(items):
-            if is_coroutine_function(function):
+            if is_coroutine:
                 result = yield requests.Callback(function, (items[len(results)],))
             else:
                 result = yield requests.Callback(_call_until_awaitable, (function, items, results, self._ctx.is_async))
