@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import importlib.metadata
 import math
 import threading
 from collections.abc import Callable
 from contextvars import copy_context
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final
 
 from journal.app.context import handler_tasks
@@ -42,6 +43,14 @@ def install(loop: asyncio.AbstractEventLoop) -> bool:
     if loop.get_task_factory() is None:
         loop.set_task_factory(_create_task)
     return loop.get_task_factory() is _create_task
+
+
+@cache
+def _check_anyio() -> None:
+    """Raise `RuntimeError` if AnyIO is too old to deliver a timeout that expires during an effect."""
+    version = importlib.metadata.version("anyio")
+    if [int(part) for part in version.split(".")[:2]] < [4, 7]:
+        raise RuntimeError(f"a handler can miss a timeout of AnyIO {version}; install AnyIO 4.7 or later")
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
@@ -80,6 +89,8 @@ class _Hooks:
         counts = tasks.is_application(module) or (task is not None and module.startswith(_TIMER_MODULES))
         if not counts or task in tasks.in_call:
             return start(time, callback, *args, **options)
+        if module.startswith("anyio."):
+            _check_anyio()
         timer = Timer(task, callback=partial((options.get("context") or copy_context()).copy().run, callback, *args))
         if module == _SLEEP_MODULE:
             timer.sleep_seconds = time

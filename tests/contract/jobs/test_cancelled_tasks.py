@@ -11,6 +11,7 @@ import anyio
 import pytest
 
 from journal import App, EffectFailedError, NotPerformed
+from journal.app import loop_hooks
 from journal.app.tasks import enclosing_timeouts
 from tests.support.service import COMPLETED, Site, status
 from tests.support.stubs import Stub
@@ -139,6 +140,24 @@ def test_cancellation_is_raised_at_the_next_await_in_every_execution(
     job = pay.submit(1, id="a")
     site.run()
     assert (status(job), site.done, seen) == (COMPLETED, ["transfer", "refund"], ["paid", "paid"])
+
+
+def test_timeout_of_an_old_anyio_is_refused_before_its_effect(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("importlib.metadata.version", lambda _: "4.4.0")
+    loop_hooks._check_anyio.cache_clear()
+    ship = site.async_effect("ship")
+
+    @app.handler
+    async def pay(order: int) -> None:
+        with anyio.fail_after(60):
+            await ship()
+
+    job = pay.submit(1, id="a")
+    site.run()
+    assert (job.info().status, site.done) == ("parked", [])
+    assert "install AnyIO 4.7" in str(job.info().error)
 
 
 def test_deferred_cancellation_respects_a_shield_of_anyio(
