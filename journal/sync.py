@@ -745,7 +745,8 @@ class Journal(JournalBase):
         result's `stopped`.
 
         Args:
-            from_cursor: The result of the previous call, or 0 to start at the beginning.
+            from_cursor: The result of the previous call, or 0 to start at the beginning. While a restore is not
+                confirmed, a cursor beyond the end of the backup is moved back to that end.
             intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It may be
                 called before the effects of up to 256 earlier operations have run, so it must depend only on the
                 operation. If an `Intent` needs the result of an earlier effect, write `intents` as a generator, which

@@ -18,12 +18,12 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
-from journal._core.log.restores import last_restore
-from journal._core.log.streams import check_cursor
+from journal._core.log.streams import check_cursor, read_floor
 from journal._core.validation import (
     check_choice,
     check_function,
     check_int,
+    check_limit,
     check_optional_stream,
     is_coroutine_function,
 )
@@ -72,7 +72,7 @@ def recover(
     check_choice(on_orphaned, "on_orphaned", "stop", "ignore")
     if progress is not None:
         check_function(progress, "progress", ("cursor", "head"), ctx.is_async)
-    pages = reading.operation_pages(ctx.store, hooks.schema, stream, cursor, limit)
+    pages = partial(reading.operation_pages, ctx.store, hooks.schema, stream, limit=check_limit(limit))
     walker = _Recovery(ctx, pages, stream, on_orphaned == "stop", cursor, concurrency, intents, policies, progress)
     return walker.run(hooks)
 
@@ -81,14 +81,15 @@ class _Recovery(Walker):
     def __init__(
         self,
         ctx: requests.Context,
-        pages: Iterator[list[Committed]],
+        pages_after: Callable[[int], Iterator[list[Committed]]],
         stream: str | None,
         finds_orphans: bool,
         *arguments: Any,
     ) -> None:
         super().__init__(*arguments)
         self._ctx = ctx
-        self._pages = pages
+        self._pages_after = pages_after
+        self._pages: Iterator[list[Committed]] = iter(())
         self._stream = stream
         self._head = 0
         self._restore: records.RestoredRow | None = None
@@ -101,8 +102,8 @@ class _Recovery(Walker):
     def run(self, hooks: Hooks) -> requests.Steps[Settled]:
         """Drain the outbox, walk the operations that the log then has, and log the result."""
         yield from outbox.drain(self._ctx, hooks)
-        self._head = yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor))
-        self._restore = yield from last_restore(self._ctx)
+        yield requests.Read(self._find_range)
+        self._pages = self._pages_after(self.window.cursor)
         settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
@@ -111,6 +112,14 @@ class _Recovery(Walker):
         else:
             yield requests.Log("info", "recovery_settled", fields)
         return settled
+
+    def _find_range(self, reader: _store.Reader) -> None:
+        """Set the positions after which and at which the walk starts and ends."""
+        mark = self._restore = _store.read_restored(reader)
+        if mark and not mark.confirmed_at and self.window.cursor > mark.head:
+            # The cursor may be from before the restore. Other operations have then taken the positions that it covers.
+            self.window.cursor = max(mark.head, read_floor(reader, self._stream))
+        self._head = check_cursor(reader, self._stream, self.window.cursor)
 
     def read_page(self) -> requests.Steps[list[Committed]]:
         if self._read_error is not None:

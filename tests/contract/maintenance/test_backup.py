@@ -394,6 +394,29 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     assert [len(provider.deliveries(key)) for key in ("unsent", "sent", "appended again", "new")] == [1, 1, 1, 1]
 
 
+@pytest.mark.parametrize("new_operations", [1, 10])
+def test_cursor_from_before_a_restore_skips_no_operation(
+    j: Journal, open_journal: Open, destination: Path, provider: FileProvider, new_operations: int
+) -> None:
+    def intents(committed: Any) -> list[Intent]:
+        return [Intent(committed.op_id, lambda: provider.deliver(committed.op_id))]
+
+    j.backup(destination)
+    append(j, "lost")
+    append(j, "also lost")
+    cursor = j.recover(intents=intents)
+    restored_journal = open_journal(destination)
+    keys = [f"new {number}" for number in range(new_operations)]
+    for key in keys:
+        append(restored_journal, key)
+
+    cursor = restored_journal.recover(cursor, intents=intents)
+    restored_journal.confirm_restored()
+    restored_journal.recover(cursor, intents=intents)
+
+    assert [len(provider.deliveries(key)) for key in keys] == [1] * new_operations
+
+
 def test_confirmation_is_durable_and_idempotent(
     j: Journal, open_journal: Open, destination: Path, copy: Copier, clock: Clock
 ) -> None:
