@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import functools
 import inspect
 import linecache
 import sys
 import traceback
+from collections.abc import Callable
 from types import FrameType
+from typing import Any
 
 
 class Cleanup:
@@ -23,6 +26,12 @@ class Cleanup:
         if sys.exception() not in (None, self._outer_error):
             return True
         return any(map(_cleans_up, _stack() - self._outer_frames))
+
+
+def read_source(handler: Callable[..., Any]) -> None:
+    """Read a handler's file while it still matches the running code, because a deployment may replace it."""
+    with contextlib.suppress(TypeError):  # The handler is a callable object.
+        _finally_lines(inspect.getfile(inspect.unwrap(handler)))
 
 
 def _stack() -> set[FrameType]:

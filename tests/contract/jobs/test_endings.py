@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import runpy
 import subprocess
 import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -419,6 +421,18 @@ def test_cancellation_does_not_skip_a_cleanup_that_starts_without_an_exception(s
     shop.run()
 
     assert (job.info().status, shop.done) == ("cancelled", ["reserve", "work", "release"])
+
+
+def test_cleanup_runs_after_a_deployment_has_replaced_the_source(shop: Shop, tmp_path: Path) -> None:
+    source = tmp_path / "trips.py"
+    source.write_text("def trip(_: int):\n    try: do('work')\n    finally: do('release')\n")
+    module = runpy.run_path(str(source), {"do": shop.do})
+    job = shop.app.handler(on_cancel="raise")(module["trip"]).submit(0, id="1")
+    source.write_text("def trip(_: int): ...\n")
+    shop.before["work"] = job.cancel
+    shop.run()
+
+    assert shop.done == ["work", "release"]
 
 
 def test_finally_block_without_source_counts_as_ordinary_code(shop: Shop) -> None:
