@@ -1,6 +1,8 @@
 """The examples of docs/integrations/engines.md, with a SIGKILL right after the first mail."""
 
 import contextlib
+import os
+import signal
 import subprocess
 import sys
 import time
@@ -65,7 +67,10 @@ def count_mails() -> int:
 @contextlib.contextmanager
 def running(command: list[str], until: Callable[[], bool]) -> Iterator[None]:
     """Start a process, and enter the block once a condition holds."""
-    with Path("output").open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
+    with (
+        Path("output").open("w") as output,
+        subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True) as process,
+    ):
         try:
             deadline = time.monotonic() + 120
             while not until():
@@ -74,7 +79,8 @@ def running(command: list[str], until: Callable[[], bool]) -> Iterator[None]:
                 time.sleep(0.1)
             yield
         finally:
-            process.terminate()
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # Celery's own shutdown can hang after it has lost a worker.
 
 
 def run_until_killed_and_again(script: str) -> None:
