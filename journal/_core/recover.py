@@ -18,6 +18,7 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
+from journal._core.log.restores import may_have_lost
 from journal._core.log.streams import check_cursor, read_floor
 from journal._core.validation import (
     check_choice,
@@ -138,7 +139,7 @@ class _Recovery(Walker):
         is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
         call = new_call(self._ctx, intent, records.IDEMPOTENT if is_repeatable else records.AT_MOST_ONCE, position)
         mark = self._restore
-        if mark and intent.reconcile is not None and (not mark.confirmed_at or position <= mark.confirmed_head):
+        if mark and intent.reconcile is not None and may_have_lost(mark, position):
             call.restore = mark
         return call
 

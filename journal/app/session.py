@@ -25,13 +25,12 @@ from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
-from journal._store import CLOSED, RESTORED_KEY, Decision, Row
+from journal._store import CLOSED, Decision, Row
 from journal._support.marks import is_reported
 from journal._support.redaction import error_text
 from journal.app.current import AppJournal
 from journal.app.registry import Registry
 from journal.app.results import Waiters
-from journal.errors import CorruptRecordError
 from journal.sync import Journal
 from journal.values import JobInfo
 
@@ -123,7 +122,6 @@ class Session:
         handlers = {name: handler.spec(self.ctx, default) for name, handler in registry.handlers.copy().items()}
         if self.version < 0:
             app.opened_after = self.handle.store.head()
-            app.was_restored = self._was_restored()
         if self.ctx.store.owner:
             self.run(intake.register(self.ctx, handlers.values(), registry.effects()))
             new = [handler for name, handler in handlers.items() if name not in self.schedule_starts]
@@ -132,12 +130,6 @@ class Session:
         app.declared = registry.declarations()
         app.handlers = handlers
         self.version = version
-
-    def _was_restored(self) -> bool:
-        try:
-            return self.handle.store.get([RESTORED_KEY])[0] is not None
-        except CorruptRecordError:
-            return True
 
     def run(self, steps: Steps[T]) -> T:
         """Run a core generator in this thread."""

@@ -109,11 +109,12 @@ class Supervisor(Protocol):
 
     may_repeat: bool
     """False if even an idempotent effect has to be looked up now instead of repeated."""
-    probes: bool
-    """Whether to treat the journal as an unconfirmed restore for this call."""
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
         """Yield `request` and return its answer, or raise `Suspended` if the answer must not be used."""
+
+    def rule_out(self, restore: RestoredRow) -> Steps[None]:
+        """Note that a lookup has found no attempt that `restore` has lost. The effect runs next."""
 
     def commit_intent(self, write: Write) -> Steps[Any]:
         """Commit a write whose last record is an intent, or raise `Suspended` if the effect must not run."""
@@ -146,7 +147,8 @@ class EffectCall(msgspec.Struct):
         lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
         has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
         function: The function of an `App`'s effect, which `intent.run` calls.
-        restore: The restore that may have lost an attempt, until a lookup has ruled that out. `recover` sets it.
+        restore: The restore that may have lost an attempt, until a lookup has ruled that out. A negative answer does so
+            only after the restore's confirmation and the grace period.
     """
 
     ctx: Context
@@ -396,7 +398,7 @@ class EffectCall(msgspec.Struct):
         self.incarnation = restored.incarnation if restored else ""
         if restored is not None and not restored.confirmed_at:
             self.restore = None  # The effect is looked up and then held anyway.
-        probes = self.restore is not None or (self.supervisor is not None and self.supervisor.probes)
+        probes = self.restore is not None
         is_unconfirmed = probes or (restored is not None and not restored.confirmed_at)
         phase = ledger.phase_of(state)
         if state is None or phase == "none" or (state.record.reason == "passed" and state.record.via is None):
@@ -645,12 +647,13 @@ class EffectCall(msgspec.Struct):
                 advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
                 yield from self._stay_open(state, "proof-rejected", error, advice=advice)
                 return None
+        elif reconcile is not None and asked_at < (due_at := (yield from self._quiet_after_restore(is_probe))):
+            yield from self._stay_open(state, "too-early", absence, retry_at=due_at)
+            return None
         elif is_probe and self.restore is not None:
-            grace_ends_at = self.restore.at + self.grace()  # Until then, a lost attempt's request may still arrive.
-            if self.grace() and asked_at < grace_ends_at:
-                yield from self._stay_open(state, "too-early", absence, retry_at=grace_ends_at)
-            else:
-                self.restore = None
+            if self.supervisor is not None:
+                yield from self.supervisor.rule_out(self.restore)
+            self.restore = None
             return None
         else:
             quiet_at = 0 if reconcile is None else _quiet_at(entry, owner)
@@ -677,6 +680,15 @@ class EffectCall(msgspec.Struct):
         if settled is not None:
             self.how = "reconciled"
         return settled
+
+    def _quiet_after_restore(self, is_probe: bool) -> Steps[int]:
+        """Return the time until which a negative answer does not count because a lost attempt may still arrive, or 0."""
+        if is_probe and self.restore is None:  # The effect is held until the confirmation anyway.
+            return 0
+        if self.supervisor is None and not (is_probe and self.grace()):  # Only an `App` waits for an open effect too.
+            return 0
+        mark = yield Read(read_restored)
+        return mark.at + self.grace() if mark else 0
 
     def _stay_open(self, state: Row | None, reason: str, cause: Exception | None, **details: Any) -> Steps[None]:
         """Raise `EffectUnresolvedError` without recording anything. Return instead if `state` is out of date."""

@@ -1,4 +1,4 @@
-"""Operations that reach the log after a restore was confirmed, although their jobs may have run before it."""
+"""Decides which operations and jobs may have made attempts that a restore has lost."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from journal._format.records import RestoredRow
 from journal._store import TIME_MAX, read_restored
 
 BEFORE_RESTORE: Final = -1
-"""The `root` of such a job and of its descendants. It is before every position, so they look up their effects."""
+"""The `root` of a job that may have run before a restore, although its operation reached the log after the confirmation.
+
+Its descendants inherit it. It is before every position, so they all look up their effects.
+"""
 
 
 def last_restore(ctx: Context) -> Steps[RestoredRow | None]:
@@ -18,6 +21,11 @@ def last_restore(ctx: Context) -> Steps[RestoredRow | None]:
         return None
     mark: RestoredRow | None = yield Read(read_restored)
     return mark
+
+
+def may_have_lost(mark: RestoredRow, position: int) -> bool:
+    """Return whether a restore may have lost an attempt for the operation, or the job's `root`, at `position`."""
+    return not mark.confirmed_at or position <= mark.confirmed_head
 
 
 def lost_until(ctx: Context) -> Steps[int]:

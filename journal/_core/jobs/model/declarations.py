@@ -104,7 +104,6 @@ class AppContext(msgspec.Struct, kw_only=True):
         wait_timeout: In seconds.
         process: The host and the ID of this process.
         opened_after: The last position of the log when this process opened the app.
-        was_restored: Whether the journal had ever been restored at that time.
         on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
         on_nested_wait: Called with the time until which a nested call waits in place, so that a test can skip it.
@@ -125,7 +124,6 @@ class AppContext(msgspec.Struct, kw_only=True):
     on_change: Callable[[], None]
     on_nested_wait: Callable[[int], None] = lambda _: None
     opened_after: int = 0
-    was_restored: bool = False
     handlers: dict[str, HandlerSpec] = {}
     limits: dict[str, Bounds] = {}
     declared: frozenset[str] = frozenset()

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from journal import errors
 from journal._core.effects import ledger
+from journal._core.effects.evidence import is_negative_answer
 from journal._core.effects.protocol import EffectCall, running_owner
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits.permits import Delayed
@@ -21,7 +22,7 @@ from journal._core.jobs.running.path import check_path, describe_call
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, back_off, fail, retry_call
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
-from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry
+from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support import marks
 
@@ -132,12 +133,8 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
             yield from late_outcomes.apply(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
-        if mark := (yield from self.find_restore(job.root or job.operation)):
-            known = self.execution.history.record_of(self.record)
-            is_checked = known is not None and known.checked_restore == mark.at
-            if not is_checked and (state is None or state.position <= mark.head):
-                self.restore = mark
-                self.probes = state is None or not ledger.is_open(state)
+        known = self.execution.history.record_of(self.record)
+        yield from self.note_restore(job.root or job.operation, state, known.checked_restore if known else 0)
         return state
 
     def _attempt(self, state: State | None) -> Steps[State | None]:
@@ -216,7 +213,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             raise execution.postpone(error)
         match error.reason:
             case "restored":
-                yield from self._after_probe()
+                raise execution.wait("restored")
             case "too-early":
                 raise execution.wait("grace", due_at=error.retry_at, effect=key)
             case "run-failed":
@@ -235,15 +232,6 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             case _:
                 yield from self._after_failed_lookup(error)
 
-    def _after_probe(self) -> Steps[None]:
-        """Handle an effect that has no record after a restore, and that the provider does not know either."""
-        mark = self.restore
-        if mark is None or not mark.confirmed_at:
-            raise self.execution.wait("restored")
-        # If a limit delays the attempt, another lookup would take its place each time. The call still counts as new.
-        yield from self.recorder.record(replace(self.record, is_skipped=True), checked_restore=mark.at)
-        self.probes, self.restore = False, None
-
     def _after_failed_lookup(self, error: errors.EffectUnresolvedError) -> Steps[None]:
         execution, key = self.execution, self.call.encoded_key
         cause = error.__cause__
@@ -256,12 +244,15 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
                 return
         else:
             yield from self._report_failure(**self.budget.after_failure(failed_lookups=1))
-        is_last_lookup = not self.may_repeat and self.spec.on_exhausted == "park"
-        if self.budget.allows_lookup() and not is_last_lookup:
+        if self.budget.allows_lookup() and not self._is_last_lookup():
             raise back_off(execution, self.spec.retry, self.budget.current().failed_lookups, error, effect=key)
-        if self.spec.on_exhausted == "park" or self.probes:
+        if self.spec.on_exhausted == "park" or self.call.restore is not None:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
+
+    def _is_last_lookup(self) -> bool:
+        """Return whether the effect has no attempts left, so that its job is parked unless the lookup finds it."""
+        return not self.may_repeat and self.spec.on_exhausted == "park"
 
     # The methods of `Supervisor`
 
@@ -294,15 +285,22 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         return super().commit_success(write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:
-        """Call the lookup. A negative answer may end the call here, if it would prove less than usual."""
+        """Call the lookup. The last one's negative answer is not recorded, so that `Job.retry` can repeat the effect."""
         self.execution.check()
         yield from self.take_permit()
         self.execution.note_started(self.open_call, self.spec, self.permit)
-        with self.execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
-            return (yield from self.ask(request))
+        try:
+            with self.execution.overdue_after(_LOOKUP_OVERDUE_SECONDS):
+                answer = yield from self.ask(request)
+        except Exception as error:
+            if is_negative_answer(error) and self._is_last_lookup():
+                raise AttemptRefused from None
+            raise
+        if answer is None and self._is_last_lookup():
+            raise AttemptRefused
+        return answer
 
-    def check_negative_answer(self, asked_at: int) -> Steps[None]:
-        """Also end the call if the effect has no attempts left, and its job is to be parked."""
-        if not self.may_repeat and self.spec.on_exhausted == "park":
-            raise AttemptRefused  # The effect stays as it is, so that `Job.retry` can repeat it.
-        yield from super().check_negative_answer(asked_at)
+    def rule_out(self, restore: RestoredRow) -> Steps[None]:
+        """Also record that for later executions. The call still counts as new."""
+        yield from self.recorder.record(replace(self.record, is_skipped=True), checked_restore=restore.at)
+        yield from super().rule_out(restore)

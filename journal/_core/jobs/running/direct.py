@@ -120,13 +120,13 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     """A call of an effect outside a job. It makes one attempt. A worker later reconciles an unknown outcome."""
 
     wait_seconds = None
+    _unchecked_root = 0
 
     def run(self, outer: tuple[str, errors.Key] | None, root: int) -> Steps[Any]:
         """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
         yield from self._link(outer)
         self.permit.counts()
-        if root:
-            self.restore = yield from self.find_restore(root)
+        self._unchecked_root = root
         try:
             attempt = partial(_when_permitted, self.app, self.permit, self._attempt)
             state = yield from despite_retention(self.call.ctx, self.record, attempt)
@@ -147,15 +147,9 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     def _attempt(self) -> Steps[Row[EffectEntry]]:
         self.failure = None
         state = yield self.call.read_state()
-        mark = self.restore
-        if mark is not None and (state is None or (state.position <= mark.head and not is_open(state))):
-            self.probes = True  # Look for an attempt that the restore has lost.
-            try:
-                return (yield from self.settle(state))
-            except errors.EffectUnresolvedError as error:
-                if error.reason != "restored" or not mark.confirmed_at:
-                    raise
-            self.probes, self.restore = False, None
+        if self._unchecked_root:
+            yield from self.note_restore(self._unchecked_root, state)
+            self._unchecked_root = 0
         return (yield from self.settle(state))
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:

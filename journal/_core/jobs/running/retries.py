@@ -20,10 +20,11 @@ from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.branches import call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
 from journal._core.jobs.running.recording import Recorder
-from journal._core.requests import Read, Reconcile, Steps, Suspended
+from journal._core.log.restores import last_restore, may_have_lost
+from journal._core.requests import Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
-from journal._store import Conflict, Receipt, Row, Write, read_restored
+from journal._store import Conflict, Receipt, Row, Write
 from journal._support.marks import is_after_action, is_misuse, is_nested
 from recovery.retry import Retry
 
@@ -66,14 +67,6 @@ class AttemptRefused(Suspended):
     """Raised instead of starting an attempt that neither the effect's `retry` nor an operator allows."""
 
 
-class _TooEarly(Suspended):
-    """Discards a lookup's negative answer, which does not count before `quiet_at`."""
-
-    def __init__(self, quiet_at: int) -> None:
-        super().__init__()
-        self.quiet_at = quiet_at
-
-
 class Failure(msgspec.Struct, frozen=True):
     """The exception of an attempt or of a lookup."""
 
@@ -108,14 +101,11 @@ class AppCall(Call[EffectCall], ABC):
 
     Attributes:
         failure: The exception of the last attempt or lookup, until it is reported.
-        restore: The restore that may have lost an attempt, until a lookup has ruled that out.
     """
 
     wait_seconds: float | None = 0
     may_repeat = True
-    probes = False
     failure: Failure | None = None
-    restore: RestoredRow | None = None
 
     def classify(self, error: Exception) -> str | None:
         """Return the reason under which an exception from the function is recorded, if it was declared."""
@@ -160,42 +150,34 @@ class AppCall(Call[EffectCall], ABC):
 
     def ask(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup, and keep its exception unless that is its answer."""
-        asked_at = self.call.ctx.now()
         try:
-            answer = yield request
+            return (yield request)
         except Exception as error:
-            if is_negative_answer(error):
-                yield from self.check_negative_answer(asked_at)
-            else:
+            if not is_negative_answer(error):
                 self.failure = Failure(error, is_lookup=True)
             raise
-        if answer is None:
-            yield from self.check_negative_answer(asked_at)
-        return answer
 
-    def check_negative_answer(self, asked_at: int) -> Steps[None]:
-        """End the call if the request of an attempt that a restore has lost could still arrive."""
-        mark = yield from self.find_restore()
-        if mark is None or asked_at >= (quiet_at := mark.at + self.call.grace()):
+    def note_restore(self, root: int, state: Row[EffectEntry] | None, checked_restore: int = 0) -> Steps[None]:
+        """Set `call.restore` if a restore may have lost an attempt by a job with this `root`.
+
+        An open effect needs no extra lookup. `checked_restore` is as in `CallRecord`.
+        """
+        if self.call.intent.reconcile is None or is_open(state):
             return
-        # Until the confirmation, the effect protocol itself acts on a negative answer only if the effect is open.
-        if mark.confirmed_at or is_open((yield self.call.read_state())):
-            raise _TooEarly(quiet_at)
+        mark = yield from last_restore(self.call.ctx)
+        if mark is None or mark.at == checked_restore:
+            return
+        if may_have_lost(mark, root) and (state is None or state.position <= mark.head):
+            self.call.restore = mark
 
-    def find_restore(self, root: int = 0) -> Steps[RestoredRow | None]:
-        """Return the restore that may have lost an attempt of a job with this `root`, if the effect has a lookup."""
-        if self.call.intent.reconcile is None or not (self.app.ctx.store.is_restored or self.app.was_restored):
-            return None
-        mark: RestoredRow | None = yield Read(read_restored)
-        is_newer = mark is not None and mark.confirmed_at and root > mark.confirmed_head
-        return None if is_newer else mark
+    def rule_out(self, restore: RestoredRow) -> Steps[None]:
+        """Do not repeat the lookup if a limit delays the attempt. It would take the attempt's place each time."""
+        self.call.restore = None
+        yield from ()  # Only a job has a record to write.
 
     def settle(self, hint: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
         """Run the effect protocol once."""
-        try:
-            return (yield from replace(self.call, supervisor=self, hint=hint).settle())
-        except _TooEarly as early:
-            raise errors.EffectUnresolvedError(self.call.key, "too-early", retry_at=early.quiet_at) from None
+        return replace(self.call, supervisor=self, hint=hint).settle()
 
     def value(self, state: Row[EffectEntry]) -> Any:
         """Return the function's result from an accepted state."""
