@@ -171,6 +171,7 @@ class Recovery:
         self.seen: dict[int, Any] = {}
         self._sim = sim
         self._after = after
+        self._restored_head = sim.restored_head()
         self._answers: dict[Any, str] = {}
         # An iterator reports an orphan if a direct call or `clear_effect` has changed the order of the effects.
         self._is_lazy = sim.has_faults and sim.chance(0.3)
@@ -181,9 +182,12 @@ class Recovery:
 
     def check(self, settled: Settled) -> None:
         """Check that everything through the cursor settled or was passed, and that a stop is at the next operation."""
-        sim = self._sim
+        sim, after = self._sim, self._after
+        if self._restored_head is not None and settled < after:  # The cursor was moved back to the end of the backup.
+            after = self._restored_head
+        sim.check(settled >= after, "cursor went back", settled)
         for row in sim.audit.rows(OperationRecord):
-            if row.position <= self._after or self.options["stream"] not in (None, row.record.stream):
+            if row.position <= after or self.options["stream"] not in (None, row.record.stream):
                 continue
             if row.position > settled:
                 sim.check(not settled.stopped or settled.stopped.position == row.position, "wrong stop", settled)
