@@ -685,7 +685,7 @@ class EffectCall(msgspec.Struct):
         """Return the time until which a negative answer does not count because a lost attempt may still arrive, or 0."""
         if is_probe and self.restore is None:  # The effect is held until the confirmation anyway.
             return 0
-        if self.supervisor is None and not (is_probe and self.grace()):  # Only an `App` waits for an open effect too.
+        if not self.grace():
             return 0
         mark = yield Read(read_restored)
         return mark.at + self.grace() if mark else 0

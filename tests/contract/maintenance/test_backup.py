@@ -394,6 +394,25 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     assert [len(provider.deliveries(key)) for key in ("unsent", "sent", "appended again", "new")] == [1, 1, 1, 1]
 
 
+def test_open_effect_is_not_repeated_within_the_grace_period_after_a_restore(
+    j: Journal, open_journal: Open, destination: Path, clock: Clock
+) -> None:
+    run = Stub(TimeoutError(), "sent")
+    options: dict[str, Any] = {"run": run, "reconcile": Stub(NotPerformed()), "grace": 60}
+    with pytest.raises(EffectUnresolvedError):
+        j.effect("k", **options)
+    clock.advance(1_000 * 10**9)
+    j.backup(destination)  # The original may now send it again, and that request may arrive late.
+    restored_journal = open_journal(destination)
+
+    with pytest.raises(EffectUnresolvedError) as caught:
+        restored_journal.effect("k", **options)
+    assert (caught.value.reason, run.count) == ("too-early", 1)
+
+    clock.advance(60 * 10**9)
+    assert restored_journal.effect("k", **options) == Accepted("sent", "run")
+
+
 @pytest.mark.parametrize("new_operations", [1, 10])
 def test_cursor_from_before_a_restore_skips_no_operation(
     j: Journal, open_journal: Open, destination: Path, provider: FileProvider, new_operations: int
