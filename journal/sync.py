@@ -746,7 +746,7 @@ class Journal(JournalBase):
 
         Args:
             from_cursor: The result of the previous call, or 0 to start at the beginning. While a restore is not
-                confirmed, a cursor beyond the end of the backup is moved back to that end.
+                confirmed, a cursor beyond the end of the backup is moved back to that end, and `limit` is then ignored.
             intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It may be
                 called before the effects of up to 256 earlier operations have run, so it must depend only on the
                 operation. If an `Intent` needs the result of an earlier effect, write `intents` as a generator, which
@@ -770,7 +770,7 @@ class Journal(JournalBase):
                 second and once at the end.
 
         Raises:
-            InvalidCursorError: `from_cursor` is negative or beyond the last record.
+            InvalidCursorError: `from_cursor` is negative, or beyond the last record and not moved back.
             CompactedCursorError: `compact` has deleted an operation after `from_cursor`.
             Exception: Raised by `intents` or by an `on_*` function. The earlier operations have been completed.
         """
@@ -983,7 +983,8 @@ class Journal(JournalBase):
         call raises `EffectUnresolvedError` with the reason "restored", and records nothing.
 
         Afterwards, `recover` still looks up each effect of an operation from before the confirmation, and runs it only
-        if the lookup finds nothing once the `grace` period after the restore has ended. `effect` and `run_effect` do not.
+        if the lookup finds nothing once the `grace` period after the restore has ended. `effect` and `run_effect` run
+        a new effect without a lookup.
         """
         self._run(resolution.confirm_restored(self._ctx))
 

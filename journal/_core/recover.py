@@ -19,7 +19,7 @@ from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
 from journal._core.log.restores import may_have_lost
-from journal._core.log.streams import check_cursor, read_floor
+from journal._core.log.streams import check_cursor
 from journal._core.validation import (
     check_choice,
     check_function,
@@ -82,7 +82,7 @@ class _Recovery(Walker):
     def __init__(
         self,
         ctx: requests.Context,
-        pages_after: Callable[[int], Iterator[list[Committed]]],
+        pages_after: Callable[..., Iterator[list[Committed]]],
         stream: str | None,
         finds_orphans: bool,
         *arguments: Any,
@@ -104,7 +104,6 @@ class _Recovery(Walker):
         """Drain the outbox, walk the operations that the log then has, and log the result."""
         yield from outbox.drain(self._ctx, hooks)
         yield requests.Read(self._find_range)
-        self._pages = self._pages_after(self.window.cursor)
         settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
@@ -115,11 +114,14 @@ class _Recovery(Walker):
         return settled
 
     def _find_range(self, reader: _store.Reader) -> None:
-        """Set the positions after which and at which the walk starts and ends."""
+        """Choose the operations to walk."""
         mark = self._restore = _store.read_restored(reader)
         if mark and not mark.confirmed_at and self.window.cursor > mark.head:
             # The cursor may be from before the restore. Other operations have then taken the positions that it covers.
-            self.window.cursor = max(mark.head, read_floor(reader, self._stream))
+            self.window.cursor = mark.head
+            self._pages = self._pages_after(mark.head, limit=None)  # With a limit, no call would get any further.
+        else:
+            self._pages = self._pages_after(self.window.cursor)
         self._head = check_cursor(reader, self._stream, self.window.cursor)
 
     def read_page(self) -> requests.Steps[list[Committed]]:

@@ -114,7 +114,7 @@ class Supervisor(Protocol):
         """Yield `request` and return its answer, or raise `Suspended` if the answer must not be used."""
 
     def rule_out(self, restore: RestoredRow) -> Steps[None]:
-        """Note that a lookup has found no attempt that `restore` has lost. The effect runs next."""
+        """Note that a lookup has found no attempt that `restore` has lost."""
 
     def commit_intent(self, write: Write) -> Steps[Any]:
         """Commit a write whose last record is an intent, or raise `Suspended` if the effect must not run."""

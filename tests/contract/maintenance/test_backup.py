@@ -436,6 +436,19 @@ def test_cursor_from_before_a_restore_skips_no_operation(
     assert [len(provider.deliveries(key)) for key in keys] == [1] * new_operations
 
 
+def test_recovery_in_batches_reaches_the_head_before_the_confirmation(
+    j: Journal, open_journal: Open, destination: Path
+) -> None:
+    j.backup(destination)
+    restored_journal = open_journal(destination)
+    for number in range(5):
+        append(restored_journal, str(number))
+
+    cursor = restored_journal.recover(intents=lambda _: [], limit=2)
+
+    assert restored_journal.recover(cursor, intents=lambda _: [], limit=2) == 5
+
+
 def test_confirmation_is_durable_and_idempotent(
     j: Journal, open_journal: Open, destination: Path, copy: Copier, clock: Clock
 ) -> None:
