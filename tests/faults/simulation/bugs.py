@@ -84,7 +84,10 @@ EFFECT_BUGS: Final = {
     "late outcome replaces the first": _unguarded(VIA_RUN),
     "stale answer is recorded": _unguarded(VIA_RECONCILE),
     "run precedes the intent": Bug(EffectCall, "settle", _run_first, "without a durable intent"),
-    "intent is not released": Bug(EffectCall, "_end_own_intent", _do_nothing, "left in flight"),
+    # With an unstorable result, this bug can violate another invariant first.
+    "intent is not released": Bug(
+        EffectCall, "_end_own_intent", _do_nothing, "left in flight", {"unstorable-result": 0}
+    ),
     "intent is not withdrawn": Bug(
         recovery._Recovery, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
     ),
