@@ -18,7 +18,7 @@ from journal._core.effects import ledger
 from journal._core.effects.protocol import EffectCall, new_call, running_owner
 from journal._core.log import outbox, reading
 from journal._core.log.hooks import Hooks
-from journal._core.log.restores import may_have_lost
+from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.log.streams import check_cursor
 from journal._core.validation import (
     check_choice,
@@ -103,7 +103,7 @@ class _Recovery(Walker):
     def run(self, hooks: Hooks) -> requests.Steps[Settled]:
         """Drain the outbox, walk the operations that the log then has, and log the result."""
         yield from outbox.drain(self._ctx, hooks)
-        yield requests.Read(self._find_range)
+        yield from self._find_range()
         settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
@@ -113,16 +113,17 @@ class _Recovery(Walker):
             yield requests.Log("info", "recovery_settled", fields)
         return settled
 
-    def _find_range(self, reader: _store.Reader) -> None:
+    def _find_range(self) -> requests.Steps[None]:
         """Choose the operations to walk."""
-        mark = self._restore = _store.read_restored(reader)
+        self._head = yield requests.Read(reading.head)  # This comes first, because it may reveal a failover.
+        mark = self._restore = yield from last_restore(self._ctx)
         if mark and not mark.confirmed_at and self.window.cursor > mark.head:
             # The cursor may be from before the restore. Other operations have then taken the positions that it covers.
             self.window.cursor = mark.head
             self._pages = self._pages_after(mark.head, limit=None)  # With a limit, no call would get any further.
         else:
             self._pages = self._pages_after(self.window.cursor)
-        self._head = check_cursor(reader, self._stream, self.window.cursor)
+        yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor, head=self._head))
 
     def read_page(self) -> requests.Steps[list[Committed]]:
         if self._read_error is not None:

@@ -6,9 +6,12 @@ from pathlib import Path
 from typing import Any
 
 MANAGE = """
+import multiprocessing
 import sys
 from django.core.management import execute_from_command_line
 if __name__ == "__main__":
+    if multiprocessing.get_all_start_methods()[0] == "forkserver":  # Django 5 cannot run tests in parallel with it.
+        multiprocessing.set_start_method("fork")
     execute_from_command_line(sys.argv)
 """
 

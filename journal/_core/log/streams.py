@@ -73,19 +73,19 @@ def _read_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
     return [read_epoch(reader, stream)]
 
 
-def check_in_log(reader: Reader, cursor: int) -> int:
-    """Return the head. Raise `InvalidCursorError` unless the cursor is between 0 and the head."""
+def check_in_log(reader: Reader, cursor: int, head: int | None = None) -> int:
+    """Return the head, which is read unless it is given. Raise `InvalidCursorError` for a cursor outside 0 to the head."""
     cursor = check_int(cursor, "cursor")
-    head = reader.head()
+    if head is None:
+        head = reader.head()
     if not 0 <= cursor <= head:
         raise InvalidCursorError(cursor, head)
     return head
 
 
-def check_cursor(reader: Reader, stream: str | None, cursor: int) -> int:
+def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | None = None) -> None:
     """Act like `check_in_log`, and raise `CompactedCursorError` if an operation after the cursor was compacted."""
-    head = check_in_log(reader, cursor)
+    check_in_log(reader, cursor, head)
     epochs = _read_epochs(reader, stream)
     if any(cursor < epoch.last_dropped for epoch in epochs):
         raise CompactedCursorError(int(cursor), max(epoch.floor for epoch in epochs), stream)
-    return head
