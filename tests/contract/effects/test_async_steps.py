@@ -128,7 +128,7 @@ def scenario(request: pytest.FixtureRequest, tmp_path: Path) -> Scenario:
     return Scenario(tmp_path / "journal", request.param[0], is_late=request.param[1])
 
 
-@pytest.fixture(params=["plain", "coroutine", "awaitable"])
+@pytest.fixture(params=["plain", "coroutine", pytest.param("awaitable", marks=pytest.mark.slow(nightly=True))])
 def deliveries(request: pytest.FixtureRequest) -> DeliveryLog:
     return DeliveryLog(request.param)
 

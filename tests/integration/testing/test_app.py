@@ -64,6 +64,7 @@ def test_fast_forward_with_another_clock_raises(isolate_app: Callable[..., Manua
         fast_forward(app, ManualClock())
 
 
+@pytest.mark.slow(nightly=True)
 def test_correct_app_survives_every_crash() -> None:
     report = crash_points(scenario, mailer)
 

@@ -56,6 +56,7 @@ def test_correct_reconcile_never_duplicates_or_loses() -> None:
     assert report.crash_count > len(report.uncertain) > 0
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "provider, has_reconcile",
     [(FakeProvider(deduplicates=True), False), (FakeProvider(proves_absence=True), True)],
@@ -132,6 +133,7 @@ def test_repeated_request_does_not_compensate_for_an_omitted_one(only_crash: Cal
     assert [(violation.key, violation.count, violation.expected) for violation in report.duplicated] == [(KEY, 2, 1)]
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("tries", [1, 2])
 def test_injected_fault_occurs_once_per_trial(tries: int) -> None:
     provider = FakeProvider(deduplicates=True)
@@ -166,6 +168,7 @@ def test_transient_failure_without_retry_is_unsettled(only_crash: Callable[[int]
         crash_points(scenario, bank, mailer).check()
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("provider", [FakeProvider(), FakeProvider(proves_absence=True)])
 def test_swallowed_error_is_lost_without_a_crash(provider: FakeProvider) -> None:
 
@@ -189,6 +192,7 @@ def test_swallowed_error_is_lost_without_a_crash(provider: FakeProvider) -> None
         report.check()
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("failing_key", "ab")
 def test_cursor_saved_past_a_failed_effect_leaves_it_unsettled(failing_key: str) -> None:
     provider = FakeProvider(deduplicates=True)
@@ -360,6 +364,7 @@ def reject_b(provider: FakeProvider, key: str) -> str:
     return provider.deliver(key)
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "run, reconcile, message",
     [
@@ -405,6 +410,7 @@ def pass_after_three_attempts(_intent: Intent, record: journal.values.EffectReco
     return "pass" if record is not None and record.attempts == 3 else "retry"
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "service",
     [
@@ -422,6 +428,7 @@ def test_continuing_after_a_permanent_failure_passes(service: Callable[..., None
     crash_points(partial(service, run=partial(reject_b, provider)), provider, points_max=4).check()
 
 
+@pytest.mark.slow(nightly=True)
 def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
     provider = FakeProvider()
 
@@ -435,6 +442,7 @@ def test_permanent_failure_interrupted_by_a_crash_is_unsettled() -> None:
     assert 0 not in {violation.number for violation in report.unsettled}
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("is_done, exits", [(True, False), (False, False), (True, True)])
 def test_uncertain_outcome_without_a_crash_passes(is_done: bool, exits: bool) -> None:
     provider = FakeProvider()
@@ -696,6 +704,7 @@ def test_successful_lookup_is_not_attributed_to_another_effect(only_crash: Calla
     assert [violation.key for violation in report.overlooked] == ["mail"]
 
 
+@pytest.mark.slow(nightly=True)
 def test_empty_lookup_is_not_attributed_to_another_effect() -> None:
     provider = FakeProvider(proves_absence=True)
 
@@ -764,6 +773,7 @@ def test_two_effects_with_one_idempotency_key_raise(key_of: Callable[[Any], Any]
         crash_points(scenario, provider, key_of=key_of)
 
 
+@pytest.mark.slow(nightly=True)
 def test_saving_a_cursor_counts_as_progress() -> None:
     provider = FakeProvider(deduplicates=True)
 
