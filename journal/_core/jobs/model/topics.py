@@ -50,6 +50,17 @@ class Inbox(msgspec.Struct, eq=False):
             queued = _locate_values(reader, keys.EVENTS + self.job)
             self.load(reader, [key for key, position in queued.items() if position in taken])
 
+    def read_first_unread(self, reader: Reader, names: Iterable[str]) -> None:
+        """Read, for each name, the first value that no wait has taken."""
+        taken = set(self._taken_by.values())
+        prefix_bytes = len(keys.events_prefix(self.job, ""))
+        first: dict[bytes, bytes] = {}
+        for key, position in _locate_values(reader, keys.EVENTS + self.job).items():
+            if position not in taken:
+                first.setdefault(key[:prefix_bytes], key)
+        prefixes = {keys.events_prefix(self.job, name) for name in names}
+        self.load(reader, [key for prefix, key in first.items() if prefix in prefixes])
+
     def load(self, reader: Reader, wanted: list[bytes]) -> list[Row[MessageRecord]]:
         """Read and return the values with some keys."""
         rows = {key: row for key, row in get_all(reader, wanted).items() if row}

@@ -66,6 +66,11 @@ class History:
         self.last_wait = next((call for call in reversed(calls) if call.kind == "wait"), None)
         self.inbox.read_taken(reader)
 
+        # If concurrent waits each read their own message, the fastest read would win a race instead of the first message.
+        open_waits = [call for call in calls if call.kind == "wait" and not call.sources and call.answer is None]
+        if not all(call.is_main for call in open_waits):
+            self.inbox.read_first_unread(reader, [call.name for call in open_waits])
+
     def remember(self, row: Row[CallRecord]) -> None:
         """Note the latest record of a call."""
         self.calls[call_id(row.record)] = row
