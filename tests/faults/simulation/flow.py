@@ -243,8 +243,9 @@ class Flow:
             running = [each.op_id for each in peers if each.owner and _holds_slots(sim.processes[each.owner - 1])]
             sim.check(len(running) < self._concurrency("executions"), "concurrency was exceeded", order, running)
         elif self.priorities and not sim.has_faults:
+            priority = job.priority if self.debounce else self.priorities[order]  # A burst has its highest priority.
             for other in filter(self._was_ready_before_call, others):
-                sim.check(self.priorities[other.op_id] <= self.priorities[order], "priority was ignored", order)
+                sim.check(self.priorities[other.op_id] <= priority, "priority was ignored", order)
 
     def _was_ready_before_call(self, job: JobRecord) -> bool:
         is_ready = job.status == "pending" and job.place == "ready" and not job.assignee and not job.deaths
