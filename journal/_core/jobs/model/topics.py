@@ -44,22 +44,21 @@ class Inbox(msgspec.Struct, eq=False):
             if self.next_value(name, is_in_time):
                 return
 
-    def read_taken(self, reader: Reader) -> None:
-        """Read the values that waits have taken, which a replay returns again."""
-        if taken := set(self._taken_by.values()) - {0}:
-            queued = _locate_values(reader, keys.EVENTS + self.job)
-            self.load(reader, [key for key, position in queued.items() if position in taken])
-
-    def read_first_unread(self, reader: Reader, names: Iterable[str]) -> None:
-        """Read, for each name, the first value that no wait has taken."""
-        taken = set(self._taken_by.values())
+    def read_for_replay(self, reader: Reader, awaited: Iterable[str]) -> None:
+        """Read the values that waits have taken, and the first other value of each name in `awaited`."""
+        taken = set(self._taken_by.values()) - {0}
+        prefixes = {keys.events_prefix(self.job, name) for name in awaited}
+        if not taken and not prefixes:
+            return
         prefix_bytes = len(keys.events_prefix(self.job, ""))
-        first: dict[bytes, bytes] = {}
+        wanted = []
         for key, position in _locate_values(reader, keys.EVENTS + self.job).items():
-            if position not in taken:
-                first.setdefault(key[:prefix_bytes], key)
-        prefixes = {keys.events_prefix(self.job, name) for name in names}
-        self.load(reader, [key for prefix, key in first.items() if prefix in prefixes])
+            if position in taken:
+                wanted.append(key)
+            elif key[:prefix_bytes] in prefixes:
+                prefixes.remove(key[:prefix_bytes])
+                wanted.append(key)
+        self.load(reader, wanted)
 
     def load(self, reader: Reader, wanted: list[bytes]) -> list[Row[MessageRecord]]:
         """Read and return the values with some keys."""

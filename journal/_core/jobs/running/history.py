@@ -64,12 +64,11 @@ class History:
                 self.results[call_id(call)] = finished[call.sources[0]]
 
         self.last_wait = next((call for call in reversed(calls) if call.kind == "wait"), None)
-        self.inbox.read_taken(reader)
 
         # If concurrent waits each read their own message, the fastest read would win a race instead of the first message.
         open_waits = [call for call in calls if call.kind == "wait" and not call.sources and call.answer is None]
-        if not all(call.is_main for call in open_waits):
-            self.inbox.read_first_unread(reader, [call.name for call in open_waits])
+        may_race = not all(call.is_main for call in open_waits)
+        self.inbox.read_for_replay(reader, [call.name for call in open_waits if may_race])
 
     def remember(self, row: Row[CallRecord]) -> None:
         """Note the latest record of a call."""
