@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import importlib.metadata
 import math
 import threading
 from collections.abc import Callable
@@ -48,6 +47,8 @@ def install(loop: asyncio.AbstractEventLoop) -> bool:
 @cache
 def _check_anyio() -> None:
     """Raise `RuntimeError` if AnyIO is too old to deliver a timeout that expires during an effect."""
+    import importlib.metadata  # noqa: PLC0415 - slow to import, and rarely needed
+
     version = importlib.metadata.version("anyio")
     if [int(part) for part in version.split(".")[:2]] < [4, 7]:
         raise RuntimeError(f"a handler can miss a timeout of AnyIO {version}; install AnyIO 4.7 or later")
