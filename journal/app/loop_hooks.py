@@ -45,13 +45,13 @@ def install(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 @cache
-def _check_anyio() -> None:
-    """Raise `RuntimeError` if AnyIO is too old to deliver a timeout that expires during an effect."""
+def check_anyio() -> None:
+    """Raise `RuntimeError` if AnyIO is too old to deliver a cancellation that arrives during an effect."""
     import importlib.metadata  # noqa: PLC0415 - slow to import, and rarely needed
 
     version = importlib.metadata.version("anyio")
     if [int(part) for part in version.split(".")[:2]] < [4, 7]:
-        raise RuntimeError(f"a handler can miss a timeout of AnyIO {version}; install AnyIO 4.7 or later")
+        raise RuntimeError(f"an async handler can miss a cancellation by AnyIO {version}; install AnyIO 4.7 or later")
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
@@ -91,7 +91,7 @@ class _Hooks:
         if not counts or task in tasks.in_call:
             return start(time, callback, *args, **options)
         if module.startswith("anyio."):
-            _check_anyio()
+            check_anyio()
         timer = Timer(task, callback=partial((options.get("context") or copy_context()).copy().run, callback, *args))
         if module == _SLEEP_MODULE:
             timer.sleep_seconds = time

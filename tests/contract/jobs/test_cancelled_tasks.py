@@ -145,8 +145,6 @@ def test_cancellation_is_raised_at_the_next_await_in_every_execution(
 def test_timeout_of_an_old_anyio_is_refused_before_its_effect(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("importlib.metadata.version", lambda _: "4.4.0")
-    loop_hooks._check_anyio.cache_clear()
     ship = site.async_effect("ship")
 
     @app.handler
@@ -154,10 +152,22 @@ def test_timeout_of_an_old_anyio_is_refused_before_its_effect(
         with anyio.fail_after(60):
             await ship()
 
+    monkeypatch.setattr("importlib.metadata.version", lambda _: "4.4.0")  # as if it were imported only now
+    loop_hooks.check_anyio.cache_clear()
     job = pay.submit(1, id="a")
     site.run()
     assert (job.info().status, site.done) == ("parked", [])
     assert "install AnyIO 4.7" in str(job.info().error)
+
+
+def test_async_handler_is_refused_if_an_old_anyio_is_imported(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("importlib.metadata.version", lambda _: "4.4.0")
+    loop_hooks.check_anyio.cache_clear()
+
+    async def pay(order: int) -> None: ...
+
+    with pytest.raises(RuntimeError, match=r"install AnyIO 4\.7"):
+        app.handler(pay)
 
 
 def test_deferred_cancellation_respects_a_shield_of_anyio(
