@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import contextlib
 import functools
 import inspect
 import linecache
@@ -29,9 +28,19 @@ class Cleanup:
 
 
 def read_source(handler: Callable[..., Any]) -> None:
-    """Read a handler's file while it still matches the running code, because a deployment may replace it."""
-    with contextlib.suppress(TypeError):  # The handler is a callable object.
-        _finally_lines(inspect.getfile(inspect.unwrap(handler)))
+    """Read a handler's file before a deployment can replace it. Raise `ValueError` if it is not available."""
+    function = inspect.unwrap(handler)
+    try:
+        filename = inspect.getfile(function)
+    except TypeError:  # The handler is a callable object.
+        return
+    has_source = linecache.getlines(filename, getattr(function, "__globals__", None))  # This also reads a zip archive.
+    if not has_source and not filename.startswith("<"):  # Such a name is that of an interactive session.
+        raise ValueError(
+            f'on_cancel="raise" needs the source file {filename} to recognize `finally` blocks; '
+            "deploy it with the compiled code"
+        )
+    _finally_lines(filename)
 
 
 def _stack() -> set[FrameType]:

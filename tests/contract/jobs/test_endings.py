@@ -435,6 +435,16 @@ def test_cleanup_runs_after_a_deployment_has_replaced_the_source(shop: Shop, tmp
     assert shop.done == ["work", "release"]
 
 
+def test_handler_that_cleans_up_is_refused_without_its_source_file(shop: Shop, tmp_path: Path) -> None:
+    source = tmp_path / "trips.py"
+    source.write_text("def trip(_: int): ...\n")
+    module = runpy.run_path(str(source))
+    source.unlink()
+
+    with pytest.raises(ValueError, match="needs the source file"):
+        shop.app.handler(on_cancel="raise")(module["trip"])
+
+
 def test_finally_block_without_source_counts_as_ordinary_code(shop: Shop) -> None:
     borrow = compile("try: do('work')\nfinally: do('release')", "<generated>", "exec")
 
