@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-import ast
 import functools
 import inspect
+import io
+import itertools
 import linecache
 import sys
+import tokenize
 import traceback
 from collections.abc import Callable
 from types import FrameType
-from typing import Any
+from typing import Any, Final
+
+_LAYOUT_TOKENS: Final = (tokenize.NL, tokenize.COMMENT, tokenize.INDENT, tokenize.DEDENT)
 
 
 class Cleanup:
@@ -55,9 +59,18 @@ def _cleans_up(frame: FrameType) -> bool:
 @functools.cache
 def _finally_lines(filename: str) -> set[int]:
     """Return the numbers of the lines in a file's `finally` blocks. There are none if its source is unavailable."""
+    # Before Python 3.11.8 and 3.12.2, `ast.parse` can raise `SystemError` if another thread calls it too.
+    source = io.StringIO("".join(linecache.getlines(filename)))
     try:
-        tree = ast.parse("".join(linecache.getlines(filename)))
-    except SyntaxError:  # The code was generated from a template, or the file has changed.
+        tokens = [token for token in tokenize.generate_tokens(source.readline) if token.type not in _LAYOUT_TOKENS]
+    except (SyntaxError, tokenize.TokenError):  # The code was generated from a template, or the file has changed.
         return set()
-    statements = [statement for node in ast.walk(tree) for statement in getattr(node, "finalbody", ())]
-    return {line for statement in statements for line in range(statement.lineno, statement.end_lineno + 1)}
+    lines = set()
+    block_column = None
+    for previous, token in itertools.pairwise(tokens):
+        line, column = token.start
+        if previous.type == tokenize.NEWLINE and (block_column is None or column <= block_column):
+            block_column = column if token.string == "finally" else None
+        if block_column is not None:
+            lines.add(line)
+    return lines
