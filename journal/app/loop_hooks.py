@@ -49,7 +49,10 @@ def check_anyio() -> None:
     """Raise `RuntimeError` if AnyIO is too old to deliver a cancellation that arrives during an effect."""
     import importlib.metadata  # noqa: PLC0415 - slow to import, and rarely needed
 
-    version = importlib.metadata.version("anyio")
+    try:
+        version = importlib.metadata.version("anyio")
+    except importlib.metadata.PackageNotFoundError:  # A frozen program usually lacks the metadata.
+        return
     if [int(part) for part in version.split(".")[:2]] < [4, 7]:
         raise RuntimeError(f"an async handler can miss a cancellation by AnyIO {version}; install AnyIO 4.7 or later")
 
