@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
-from journal.errors import EffectPrunedError, JournalClosedError, JournalUsageError
+from journal.errors import CompactedCursorError, EffectPrunedError, JournalClosedError, JournalUsageError
 from journal.values import Cursor, Restored
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer
@@ -434,6 +434,19 @@ def test_cursor_from_before_a_restore_skips_no_operation(
     restored_journal.recover(cursor, intents=intents)
 
     assert [len(provider.deliveries(key)) for key in keys] == [1] * new_operations
+
+
+def test_compaction_after_a_restore_does_not_move_a_cursor_past_an_operation(
+    j: Journal, open_journal: Open, destination: Path
+) -> None:
+    j.backup(destination)
+    restored_journal = open_journal(destination)
+    for number, stream in enumerate(["noise", "mails", "noise"]):
+        restored_journal.append(stream, {}, op_id=str(number))
+    restored_journal.compact("noise", 3)
+
+    with pytest.raises(CompactedCursorError):
+        restored_journal.recover(1, intents=lambda _: [])
 
 
 def test_recovery_in_batches_reaches_the_head_before_the_confirmation(
