@@ -81,6 +81,28 @@ def test_call_inside_an_effect_waits_after_retry_after_for_up_to_a_day(
     assert (job.info().status, site.done) == (ending, hours)
 
 
+def test_inner_call_does_not_wait_for_ever_for_a_clock_that_stands_still(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("journal._core.jobs.limits.permits._CLOCK_STOPPED_SECONDS", 0)
+
+    @app.effect(once_per=lambda user: user)
+    def create_customer(user: str) -> None:
+        raise RetryAfter(60)
+
+    @app.effect
+    def charge(user: str) -> None:
+        create_customer(user)
+
+    @app.handler
+    def pay(user: str) -> None:
+        charge(user)
+
+    job = pay.submit("ann", id="1")
+    app.recover()
+    assert "fast_forward" in str(job.info().error)
+
+
 def test_inner_calls_use_the_shared_slot_one_at_a_time(site: Site, app: App) -> None:
     api = app.limit("api", concurrency=1)
 

@@ -39,6 +39,9 @@ T = TypeVar("T")
 _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""
 
+_CLOCK_STOPPED_SECONDS: Final = 30.0
+"""How long a nested call waits for a clock that does not move, which leaves a test's other thread time to move it."""
+
 current_permit: Final[ContextVar[Permit | None]] = ContextVar("journal_permit", default=None)
 """The permit of the innermost call whose function or lookup is running."""
 
@@ -220,6 +223,7 @@ class Permit:
             app.on_nested_wait(retry_at)
         elif awaited:
             yield from self._note_nested_wait(awaited)
+        first_time, gives_up_at = app.ctx.now(), started + _CLOCK_STOPPED_SECONDS
         while True:
             yield pause
             now = app.ctx.monotonic()
@@ -228,6 +232,11 @@ class Permit:
             started = now
             if not (yield Read(is_unchanged, basis=set())):
                 return
+            if retry_at and now >= gives_up_at and app.ctx.now() == first_time:
+                raise RuntimeError(
+                    f"{self.spec.kind} {self.spec.name!r} waits inside another call for a clock that does not move; "
+                    "in a test, run the jobs with fast_forward"
+                )
 
     def _check_claim(self, reader: Reader) -> None:
         """Raise `RuntimeError` if a nested call has had to wait, and its job is no longer claimed."""
