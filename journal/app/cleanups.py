@@ -32,7 +32,12 @@ class Cleanup:
 
 
 def read_source(handler: Callable[..., Any]) -> None:
-    """Read a handler's file before a deployment can replace it. Raise `ValueError` if it is not available."""
+    """Read the files of a handler and of all imported modules, before a deployment can replace them.
+
+    Raise `ValueError` if the handler's own file is not available.
+    """
+    for name in sys.modules.copy():
+        _read_module(name)
     function = inspect.unwrap(handler)
     try:
         filename = inspect.getfile(function)
@@ -44,7 +49,25 @@ def read_source(handler: Callable[..., Any]) -> None:
             f'on_cancel="raise" needs the source file {filename} to recognize `finally` blocks; '
             "deploy it with the compiled code"
         )
-    _finally_lines(filename)
+    _read_file(filename)
+
+
+@functools.cache
+def _read_module(name: str) -> None:
+    filename = inspect.getattr_static(sys.modules.get(name), "__file__", None)  # `getattr` would load a lazy module.
+    if isinstance(filename, str) and filename.endswith(".py"):
+        _read_file(filename)
+
+
+@functools.cache
+def _read_file(filename: str) -> str:
+    """Return the text that a file had at the first call. It is empty if it is unavailable or has no `finally`."""
+    try:
+        with tokenize.open(filename) as file:
+            text = file.read()
+    except (OSError, SyntaxError, ValueError):  # `linecache` also knows zip archives and interactive sessions.
+        text = "".join(linecache.getlines(filename))
+    return text if "finally" in text else ""
 
 
 def _stack() -> set[FrameType]:
@@ -60,7 +83,7 @@ def _cleans_up(frame: FrameType) -> bool:
 def _finally_lines(filename: str) -> set[int]:
     """Return the numbers of the lines in a file's `finally` blocks. There are none if its source is unavailable."""
     # Before Python 3.11.8 and 3.12.2, `ast.parse` can raise `SystemError` if another thread calls it too.
-    source = io.StringIO("".join(linecache.getlines(filename)))
+    source = io.StringIO(_read_file(filename))
     try:
         tokens = [token for token in tokenize.generate_tokens(source.readline) if token.type not in _LAYOUT_TOKENS]
     except (SyntaxError, tokenize.TokenError):  # The code was generated from a template, or the file has changed.

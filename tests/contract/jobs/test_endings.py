@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import contextvars
+import importlib
 import inspect
 import runpy
 import subprocess
@@ -429,6 +430,26 @@ def test_cleanup_runs_after_a_deployment_has_replaced_the_source(shop: Shop, tmp
     module = runpy.run_path(str(source), {"do": shop.do})
     job = shop.app.handler(on_cancel="raise")(module["trip"]).submit(0, id="1")
     source.write_text("def trip(_: int): ...\n")
+    shop.before["work"] = job.cancel
+    shop.run()
+
+    assert shop.done == ["work", "release"]
+
+
+def test_cleanup_of_a_helper_runs_after_a_deployment_has_replaced_its_module(
+    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = tmp_path / f"rentals_{uuid.uuid4().hex}.py"
+    source.write_text("def borrow(do):\n    try: do('work')\n    finally: do('release')\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    rentals = importlib.import_module(source.stem)
+
+    @shop.app.handler(on_cancel="raise")
+    def trip(_: int) -> None:
+        rentals.borrow(shop.do)
+
+    job = trip.submit(0, id="1")
+    source.write_text("def borrow(do): ...\n")
     shop.before["work"] = job.cancel
     shop.run()
 
