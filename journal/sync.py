@@ -747,6 +747,7 @@ class Journal(JournalBase):
         Args:
             from_cursor: The result of the previous call, or 0 to start at the beginning. While a restore is not
                 confirmed, a cursor beyond the end of the backup is moved back to that end, and `limit` is then ignored.
+                After the confirmation, such a cursor must be one that the journal has returned, as from `cursor`.
             intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It may be
                 called before the effects of up to 256 earlier operations have run, so it must depend only on the
                 operation. If an `Intent` needs the result of an earlier effect, write `intents` as a generator, which
@@ -770,7 +771,8 @@ class Journal(JournalBase):
                 second and once at the end.
 
         Raises:
-            InvalidCursorError: `from_cursor` is negative, or beyond the last record and not moved back.
+            InvalidCursorError: `from_cursor` is negative, is beyond the last record and not moved back, or is a plain
+                integer that may be from before a confirmed restore.
             CompactedCursorError: `compact` has deleted an operation after `from_cursor`.
             Exception: Raised by `intents` or by an `on_*` function. The earlier operations have been completed.
         """

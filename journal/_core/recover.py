@@ -75,7 +75,7 @@ def recover(
         check_function(progress, "progress", ("cursor", "head"), ctx.is_async)
     pages = partial(reading.operation_pages, ctx.store, hooks.schema, stream, limit=check_limit(limit))
     walker = _Recovery(ctx, pages, stream, on_orphaned == "stop", cursor, concurrency, intents, policies, progress)
-    return walker.run(hooks)
+    return walker.run(hooks, is_own_cursor=isinstance(from_cursor, Cursor | Settled))
 
 
 class _Recovery(Walker):
@@ -100,10 +100,10 @@ class _Recovery(Walker):
         self._unfinished: dict[Any, list[bytes]] | None = None
         self._passed: set[bytes] = set()
 
-    def run(self, hooks: Hooks) -> requests.Steps[Settled]:
+    def run(self, hooks: Hooks, *, is_own_cursor: bool) -> requests.Steps[Settled]:
         """Drain the outbox, walk the operations that the log then has, and log the result."""
         yield from outbox.drain(self._ctx, hooks)
-        yield from self._find_range()
+        yield from self._find_range(is_own_cursor)
         settled = yield from self.walk()
         fields = {"cursor": int(settled), **vars(settled)}
         if stop := fields.pop("stopped"):
@@ -113,16 +113,18 @@ class _Recovery(Walker):
             yield requests.Log("info", "recovery_settled", fields)
         return settled
 
-    def _find_range(self) -> requests.Steps[None]:
-        """Choose the operations to walk."""
+    def _find_range(self, is_own_cursor: bool) -> requests.Steps[None]:
+        """Choose the operations to walk. `is_own_cursor` is false for a plain integer, which may be from any copy."""
         self._head = yield requests.Read(reading.head)  # This comes first, because it may reveal a failover.
         mark = self._restore = yield from last_restore(self._ctx)
-        if mark and not mark.confirmed_at and self.window.cursor > mark.head:
-            # The cursor may be from before the restore. Other operations have then taken the positions that it covers.
+        # If a cursor is from before the restore, other operations have taken its positions after the end of the backup.
+        if mark is None or self.window.cursor <= mark.head or (mark.confirmed_at and is_own_cursor):
+            self._pages = self._pages_after(self.window.cursor)
+        elif mark.confirmed_at:
+            raise errors.InvalidCursorError(self.window.cursor, int(self._head), mark.head)
+        else:
             self.window.cursor = mark.head
             self._pages = self._pages_after(mark.head, limit=None)  # With a limit, no call would get any further.
-        else:
-            self._pages = self._pages_after(self.window.cursor)
         yield requests.Read(partial(check_cursor, stream=self._stream, cursor=self.window.cursor, head=self._head))
 
     def read_page(self) -> requests.Steps[list[Committed]]:

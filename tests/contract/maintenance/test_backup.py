@@ -10,7 +10,13 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
-from journal.errors import CompactedCursorError, EffectPrunedError, JournalClosedError, JournalUsageError
+from journal.errors import (
+    CompactedCursorError,
+    EffectPrunedError,
+    InvalidCursorError,
+    JournalClosedError,
+    JournalUsageError,
+)
 from journal.values import Cursor, Restored
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer
@@ -434,6 +440,30 @@ def test_cursor_from_before_a_restore_skips_no_operation(
     restored_journal.recover(cursor, intents=intents)
 
     assert [len(provider.deliveries(key)) for key in keys] == [1] * new_operations
+
+
+def test_cursor_that_was_kept_elsewhere_is_refused_after_a_confirmed_restore(
+    j: Journal, open_journal: Open, destination: Path, provider: FileProvider
+) -> None:
+    def intents(committed: Any) -> list[Intent]:
+        return [Intent(committed.op_id, lambda: provider.deliver(committed.op_id))]
+
+    end_of_backup = int(j.backup(destination))
+    append(j, "lost")
+    cursor = int(j.recover(intents=intents))
+    restored_journal = open_journal(destination)
+    restored_journal.confirm_restored()
+    keys = [f"new {number}" for number in range(10)]
+    for key in keys:
+        append(restored_journal, key)
+
+    with pytest.raises(InvalidCursorError, match=f"recover from {end_of_backup}"):
+        restored_journal.recover(cursor, intents=intents)
+    assert not any(provider.deliveries(key) for key in keys)
+
+    restored_journal.save_cursor("mails", restored_journal.recover(end_of_backup, intents=intents, limit=5))
+    restored_journal.recover(restored_journal.cursor("mails"), intents=intents)
+    assert [len(provider.deliveries(key)) for key in keys] == [1] * 10
 
 
 def test_compaction_after_a_restore_does_not_move_a_cursor_past_an_operation(

@@ -12,6 +12,7 @@ import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
 from journal._codec.keys import encode_key
 from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
+from journal.values import Cursor
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Provider
@@ -170,7 +171,7 @@ class Recovery:
         self.options = {"on_uncertain": "accept", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
         self.seen: dict[int, Any] = {}
         self._sim = sim
-        self._after = after
+        self._after: int = Cursor(after)  # It is a position in the current log, even after a restore.
         self._restored_head = sim.restored_head()
         self._answers: dict[Any, str] = {}
         # An iterator reports an orphan if a direct call or `clear_effect` has changed the order of the effects.
