@@ -23,9 +23,9 @@ from uuid import UUID
 import msgspec
 
 from journal import values
-from journal._core import recover
-from journal._core.effects import reading as effect_reading, steps
-from journal._core.effects.protocol import new_call
+from journal._core.consumers import recover
+from journal._core.effects import protocol, reading as effect_reading, steps
+from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
@@ -43,6 +43,7 @@ from journal.errors import Key, NotPerformed
 from journal.sync import Journal, open as open_sync
 from recovery import Intent, Settled
 from recovery.retry import Duration
+from recovery.source import OnOrphaned, OnUncertain, OnUnresolved, Options
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -442,9 +443,9 @@ class AsyncJournal(JournalBase):
         `reconcile` still runs to its end.
         """
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
-        call = new_call(self._ctx, intent, AT_MOST_ONCE)
-        state: Any = self._handle.reusable(call) or await self._runtime.run_detached(call.settle(), run)
-        outcome: values.Accepted[Any] | values.Uncertain = call.result(state)
+        progress = Progress(new_call(self._ctx, intent, AT_MOST_ONCE))
+        state: Any = self._handle.reusable(progress) or await self._runtime.run_detached(protocol.settle(progress), run)
+        outcome: values.Accepted[Any] | values.Uncertain = progress.call.result(state)
         return outcome
 
     @overload
@@ -514,9 +515,9 @@ class AsyncJournal(JournalBase):
         still runs to its end.
         """
         intent = Intent(key, run, None, request, returns, idempotency_window=idempotency_window)
-        call = new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed)
-        state: Any = self._handle.reusable(call) or await self._runtime.run_detached(call.settle(), run)
-        return call.result(state)
+        progress = Progress(new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed))
+        state: Any = self._handle.reusable(progress) or await self._runtime.run_detached(protocol.settle(progress), run)
+        return progress.call.result(state)
 
     @overload
     async def step(self, key: Key, body: Callable[[], Awaitable[T]], *, returns: None = None) -> T: ...
@@ -585,7 +586,12 @@ class AsyncJournal(JournalBase):
         return [record async for record in self._iterate(effect_reading.unfinished_pages(self._store, prefix))]
 
     def effects(
-        self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
+        self,
+        *,
+        phase: values.EffectPhase | None = None,
+        prefix: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
     ) -> AsyncIterator[values.EffectRecord]:
         """Yield the current state of each recorded effect, sorted by key. Use it with `async for`.
 
@@ -645,11 +651,13 @@ class AsyncJournal(JournalBase):
         self,
         from_cursor: int = 0,
         *,
-        intents: Callable[[values.Committed], Any],
+        intents: Callable[[values.Committed], Iterable[Intent] | Awaitable[Iterable[Intent]]],
         stream: str | None = None,
-        on_unresolved: str | Callable[[Intent, values.EffectRecord | None], Any] = "retry",
-        on_uncertain: str | Callable[[Intent, values.EffectRecord], Any] = "stop",
-        on_orphaned: str = "stop",
+        on_unresolved: OnUnresolved
+        | Callable[[Intent, values.EffectRecord | None], OnUnresolved | Awaitable[OnUnresolved]] = "retry",
+        on_uncertain: OnUncertain
+        | Callable[[Intent, values.EffectRecord], OnUncertain | Awaitable[OnUncertain]] = "stop",
+        on_orphaned: OnOrphaned = "stop",
         concurrency: int = 1,
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
@@ -669,20 +677,18 @@ class AsyncJournal(JournalBase):
         finish and no more start.
         """
         self._handle.check()
+        options = Options(
+            intents=intents,
+            stream=stream,
+            on_unresolved=on_unresolved,
+            on_uncertain=on_uncertain,
+            on_orphaned=on_orphaned,
+            concurrency=concurrency,
+            limit=limit,
+            progress=progress,
+        )
         return await self._runtime.driver().run_detached(
-            recover.recover(
-                self._ctx,
-                self._handle.hooks,
-                from_cursor,
-                intents=intents,
-                stream=stream,
-                on_unresolved=on_unresolved,
-                on_uncertain=on_uncertain,
-                on_orphaned=on_orphaned,
-                concurrency=concurrency,
-                limit=limit,
-                progress=progress,
-            )
+            recover.recover(self._ctx, self._handle.hooks, from_cursor, options)
         )
 
     async def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:

@@ -18,9 +18,9 @@ from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
 from journal import values
-from journal._core import recover
-from journal._core.effects import reading as effect_reading, steps
-from journal._core.effects.protocol import new_call
+from journal._core.consumers import recover
+from journal._core.effects import protocol, reading as effect_reading, steps
+from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
 from journal._core.log.hooks import Reducer
 from journal._core.log.streams import check_cursor, check_in_log
@@ -38,6 +38,7 @@ from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS,
 from journal.errors import Key, NotPerformed
 from recovery import Intent, Settled
 from recovery.retry import Duration
+from recovery.source import OnOrphaned, OnUncertain, OnUnresolved, Options
 
 T = TypeVar("T")
 
@@ -495,9 +496,9 @@ class Journal(JournalBase):
         """
         self._check_caller()
         intent = Intent(key, run, reconcile, request, returns, reconcile_timeout, grace, run_timeout)
-        call = new_call(self._ctx, intent, AT_MOST_ONCE)
-        state = self._handle.reusable(call) or SyncDriver(self._handle).run(call.settle())
-        outcome: values.Accepted[Any] | values.Uncertain = call.result(state)
+        progress = Progress(new_call(self._ctx, intent, AT_MOST_ONCE))
+        state = self._handle.reusable(progress) or SyncDriver(self._handle).run(protocol.settle(progress))
+        outcome: values.Accepted[Any] | values.Uncertain = progress.call.result(state)
         return outcome
 
     @overload
@@ -570,9 +571,9 @@ class Journal(JournalBase):
         """
         self._check_caller()
         intent = Intent(key, run, None, request, returns, idempotency_window=idempotency_window)
-        call = new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed)
-        state = self._handle.reusable(call) or SyncDriver(self._handle).run(call.settle())
-        return call.result(state)
+        progress = Progress(new_call(self._ctx, intent, IDEMPOTENT, retry_failed=retry_failed))
+        state = self._handle.reusable(progress) or SyncDriver(self._handle).run(protocol.settle(progress))
+        return progress.call.result(state)
 
     @overload
     def step(self, key: Key, body: Callable[[], T], *, returns: None = None) -> T: ...
@@ -647,7 +648,12 @@ class Journal(JournalBase):
         return list(self._iterate(effect_reading.unfinished_pages(self._store, prefix)))
 
     def effects(
-        self, *, phase: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = None
+        self,
+        *,
+        phase: values.EffectPhase | None = None,
+        prefix: Key | None = None,
+        after: Key | None = None,
+        limit: int | None = None,
     ) -> Iterator[values.EffectRecord]:
         """Yield the current state of each recorded effect, sorted by key. String keys come before tuple keys.
 
@@ -726,9 +732,9 @@ class Journal(JournalBase):
         *,
         intents: Callable[[values.Committed], Iterable[Intent]],
         stream: str | None = None,
-        on_unresolved: str | Callable[[Intent, values.EffectRecord | None], str] = "retry",
-        on_uncertain: str | Callable[[Intent, values.EffectRecord], str] = "stop",
-        on_orphaned: str = "stop",
+        on_unresolved: OnUnresolved | Callable[[Intent, values.EffectRecord | None], OnUnresolved] = "retry",
+        on_uncertain: OnUncertain | Callable[[Intent, values.EffectRecord], OnUncertain] = "stop",
+        on_orphaned: OnOrphaned = "stop",
         concurrency: int = 1,
         limit: int | None = None,
         progress: Callable[[values.Cursor, values.Cursor], Any] | None = None,
@@ -776,21 +782,17 @@ class Journal(JournalBase):
             CompactedCursorError: `compact` has deleted an operation after `from_cursor`.
             Exception: Raised by `intents` or by an `on_*` function. The earlier operations have been completed.
         """
-        return self._run(
-            recover.recover(
-                self._ctx,
-                self._handle.hooks,
-                from_cursor,
-                intents=intents,
-                stream=stream,
-                on_unresolved=on_unresolved,
-                on_uncertain=on_uncertain,
-                on_orphaned=on_orphaned,
-                concurrency=concurrency,
-                limit=limit,
-                progress=progress,
-            )
+        options = Options(
+            intents=intents,
+            stream=stream,
+            on_unresolved=on_unresolved,
+            on_uncertain=on_uncertain,
+            on_orphaned=on_orphaned,
+            concurrency=concurrency,
+            limit=limit,
+            progress=progress,
         )
+        return self._run(recover.recover(self._ctx, self._handle.hooks, from_cursor, options))
 
     def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
         """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.

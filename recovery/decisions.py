@@ -9,7 +9,11 @@ from __future__ import annotations
 
 from enum import StrEnum
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
+
+Phase = Literal["none", "in_flight", "open", "failed", "accepted", "uncertain"]
+Knowledge = Literal["ended", "within-grace", "owner-silent", "succeeded", "restored"]
+Action = Literal["uncertain", "run", "too-early", "owner-silent", "proof-rejected", "restored"]
 
 
 class Verdict(StrEnum):
@@ -44,7 +48,7 @@ class Case(NamedTuple):
         why: The reason for the rule, in words.
     """
 
-    phase: str
+    phase: Phase
     is_repeatable: bool | None
     is_unconfirmed: bool | None
     verdict: Verdict
@@ -66,7 +70,7 @@ CASES: Final = (
 
 
 @cache
-def decide(phase: str, is_repeatable: bool, is_unconfirmed: bool) -> Verdict:
+def decide(phase: Phase, is_repeatable: bool, is_unconfirmed: bool) -> Verdict:
     """Return what a call of an effect should do, such as run it or look it up, given what the journal has recorded.
 
     For example, `decide("open", False, False)` is `Verdict.RECONCILE`: an interrupted effect that is not safe to repeat
@@ -82,7 +86,7 @@ def decide(phase: str, is_repeatable: bool, is_unconfirmed: bool) -> Verdict:
     return verdict
 
 
-NEGATIVE_ANSWERS: Final = {
+NEGATIVE_ANSWERS: Final[dict[Knowledge, tuple[Action, Action]]] = {
     # State of the last attempt: (action if reconcile returned None, action if it raised NotPerformed).
     "ended": ("uncertain", "run"),
     "within-grace": ("too-early", "too-early"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Self
+from typing import Any, Literal, Self
 from uuid import UUID
 
 import msgspec
@@ -12,6 +12,9 @@ import msgspec
 from recovery.retry import Duration
 
 Key = str | UUID | tuple[str | int | UUID, ...]
+StopReason = Literal["failed", "unresolved", "uncertain", "in_flight", "conflict", "corrupt", "orphaned", "skipped"]
+Outcome = Literal["ran", "reused", "reconciled", "uncertain", "passed"]
+"""The names of the counters in `Settled`."""
 
 
 class Intent(msgspec.Struct, frozen=True):
@@ -45,7 +48,7 @@ class Intent(msgspec.Struct, frozen=True):
     run: Callable[[], Any]
     reconcile: Callable[..., Any] | None = None
     request: Any = None
-    returns: Any = None
+    returns: object = None
     reconcile_timeout: Duration = 30.0
     grace: Duration | None = None
     run_timeout: Duration | None = None
@@ -77,7 +80,7 @@ class Stop(msgspec.Struct, frozen=True):
     stream: str
     op_id: str
     key: Key
-    reason: str
+    reason: StopReason
     error: BaseException | None = None
 
 

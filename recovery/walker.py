@@ -1,9 +1,9 @@
 """Walks the operations after a cursor and applies the recovery policies to their effects.
 
-`Walker` has the rules, and a subclass implements the abstract methods that access the journal. Most methods are
-generators, which yield I/O requests that `Walker` forwards to its caller.
+`Walker` has the rules, and reaches the journal only through a `Source`. Most methods are generators, which yield
+requests for their caller to perform.
 
-To *plan* an operation is to call `intents` for it and look up the effects' keys. This is done ahead, a page at a time.
+To *plan* an operation is to call `intents` for it and read its effects' states. This is done ahead, a page at a time.
 If planning ahead raises, it is repeated when recovery reaches that operation. An iterator from `intents` is only
 advanced after the previous effect has settled, because its code may depend on that effect.
 
@@ -12,96 +12,36 @@ An effect is *passed* if `on_unresolved` answered "pass": recovery leaves it uns
 
 from __future__ import annotations
 
-import abc
+import inspect
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Generic, get_args
 
-import msgspec
+from recovery.intents import Intent, Key, Settled, Stop, StopReason
+from recovery.requests import Callback, Join, Spawn, Steps
+from recovery.source import C, Committed, E, OnUncertain, OnUnresolved, Operation, Options, Source, Status, Unsettled
+from recovery.window import HaltedError, Window
 
-from recovery.intents import Intent, Key, Settled, Stop
-from recovery.window import Window
-
-T = TypeVar("T")
-Steps = Generator[Any, Any, T]
-_Stop = tuple[Key, str, BaseException | None]
-
-ANSWERS: Final = {"on_unresolved": ("retry", "skip", "pass"), "on_uncertain": ("stop", "accept")}
-_SUCCESSES: Final = ("ran", "reused", "reconciled")
+ANSWERS: Final = {"on_unresolved": get_args(OnUnresolved), "on_uncertain": get_args(OnUncertain)}
 _END: Final = object()
 
 
-class HaltedError(Exception):
-    """Raised to end an operation because an earlier one has stopped."""
-
-
-class PlannedEffect(msgspec.Struct):
-    """An effect that `intents` returned for an operation.
-
-    Attributes:
-        call: The journal's validated form of the intent. It has `encoded_key`, `guarantee` and `request`.
-        is_accepted: Whether `prefetch` found the effect already accepted, so that it need not run.
-    """
-
-    intent: Intent
-    call: Any
-    is_accepted: bool = False
-
-
-class Operation(msgspec.Struct):
-    """An operation with its effects, and the progress of recovering them.
-
-    Attributes:
-        iterator: Yields the intents, unless `intents` returned a sequence.
-        unfinished: The encoded keys of its effects that were unfinished or passed when recovery started.
-        outcomes: For each effect that is done, the counter of `Settled` to increase, such as "ran".
-    """
-
-    committed: Any
-    effects: list[PlannedEffect] = []
-    iterator: Iterator[Any] | None = None
-    unfinished: Sequence[bytes] = ()
-    outcomes: list[str] = []
-    is_settled: bool = False
-
-
-class Status(msgspec.Struct, frozen=True):
-    """The status of an effect.
-
-    Attributes:
-        name: "new", "unfinished", a counter of `Settled` such as "ran", or a `Stop.reason` such as "failed".
-        record: The `EffectRecord` to pass to the `on_unresolved` or `on_uncertain` callback.
-        error: The exception that a direct call would raise.
-    """
-
-    name: str
-    record: Any = None
-    error: BaseException | None = None
-
-
-class Walker(abc.ABC):
+class Walker(Generic[C, E]):
     """The state and the control flow of one call of `Journal.recover`."""
 
-    def __init__(
-        self,
-        cursor: int,
-        concurrency: int,
-        intents: Callable[[Any], Any],
-        policies: dict[str, Any],
-        progress: Callable[..., Any] | None,
-    ) -> None:
-        self.window = Window(cursor, concurrency)
-        self._is_concurrent = concurrency > 1
-        self._intents = intents
-        self._policies = policies
-        self._progress = progress
-        self._plans_ahead = False  # There are no keys to look up ahead until `intents` returns a sequence.
-        self._unplanned: list[Any] = []
-        self._planned: deque[Operation] = deque()
+    def __init__(self, source: Source[C, E], cursor: int, options: Options[C]) -> None:
+        self._source = source
+        self._options = options
+        self._window = Window(cursor, options.concurrency)
+        self._is_concurrent = options.concurrency > 1
+        self._reports_progress = options.progress is not None
+        self._plans_ahead = False  # There are no keys to read ahead until `intents` returns a sequence.
+        self._unplanned: list[C] = []
+        self._planned: deque[Operation[C, E]] = deque()
 
     def walk(self) -> Steps[Settled]:
         """Settle operations until the end or the first stop."""
-        window, planned = self.window, self._planned
+        window, planned = self._window, self._planned
         position = window.cursor
         try:
             while not window.halts:
@@ -119,7 +59,7 @@ class Walker(abc.ABC):
                 window.start(position)
                 if not operation.is_settled:
                     if self._is_concurrent:
-                        yield from self.spawn(self._run(operation), operation)
+                        yield Spawn(self._run(operation), operation)
                         continue
                     yield from self._run(operation)
                 yield from self._end(operation)
@@ -132,39 +72,40 @@ class Walker(abc.ABC):
             raise
         yield from self._withdraw_planned()
         settled = window.result()
-        if self._progress is not None:
-            yield from self.report(self._progress, is_last=True)
+        if self._reports_progress:
+            yield from self._source.report(self._window.cursor, is_last=True)
         return settled
 
     def _join_one(self) -> Steps[None]:
-        operation, error = yield from self.join()
+        operation, error = yield Join()
         if error is not None:
-            self.window.halt(operation.committed.position, error)
+            self._window.halt(operation.committed.position, error)
         yield from self._end(operation)
 
-    def _end(self, operation: Operation) -> Steps[None]:
+    def _end(self, operation: Operation[C, E]) -> Steps[None]:
         """Count an operation that has ended, and report the cursor if that has advanced."""
         position = operation.committed.position
-        self.window.end(position, operation.outcomes, operation.is_settled)
-        if self._progress is not None and self.window.cursor >= position:
+        self._window.end(position, operation.outcomes, operation.is_settled)
+        if self._reports_progress and self._window.cursor >= position:
             try:
-                yield from self.report(self._progress, is_last=False)
+                yield from self._source.report(self._window.cursor, is_last=False)
             except Exception as error:  # noqa: BLE001 - raised once the running operations have ended
-                self.window.halt(self.window.cursor, error)
-                self._progress = None
+                self._window.halt(self._window.cursor, error)
+                self._reports_progress = False
 
     def _withdraw_planned(self) -> Steps[None]:
         while self._planned:
-            yield from self.withdraw(self._planned.popleft().effects)
+            for effect in self._planned.popleft().effects:
+                yield from effect.withdraw()
 
     def _plan_page(self) -> Steps[Exception | None]:
         """Plan more operations. Return the exception that prevented planning the rest of the page, if any."""
-        results: list[Any] = []
-        operations: list[Operation] = []
+        results: list[object] = []
+        operations: list[Operation[C, E]] = []
         failure = None
         try:
-            self._unplanned = self._unplanned or (yield from self.read_page())
-            yield from self.call_each(self._intents, self._unplanned[: None if self._plans_ahead else 1], results)
+            self._unplanned = self._unplanned or (yield from self._source.read_page())
+            yield from _call_each(self._options.intents, self._unplanned[: None if self._plans_ahead else 1], results)
         except Exception as error:  # noqa: BLE001 - raised in its turn
             failure = error
         try:
@@ -176,20 +117,20 @@ class Walker(abc.ABC):
 
         del self._unplanned[: len(operations)]
         self._plans_ahead = operations[-1].iterator is None
-        yield from self.prefetch(operations)
+        yield from self._source.prefetch(operations)
         for operation in operations:
             if operation.iterator is not None or operation.unfinished:
                 continue
             if all(effect.is_accepted for effect in operation.effects):
-                operation.outcomes += ("reused",) * len(operation.effects)
+                operation.outcomes = ["reused"] * len(operation.effects)
                 operation.is_settled = True
         self._planned += operations
         return failure
 
-    def _plan(self, committed: Any, intents: Any) -> Operation:
+    def _plan(self, committed: C, intents: object) -> Operation[C, E]:
         if isinstance(intents, Sequence):
-            operation = Operation(committed)
-            seen: dict[bytes, Any] = {}
+            operation: Operation[C, E] = Operation(committed)
+            seen: dict[bytes, E] = {}
             for intent in intents:
                 self._add(operation, intent, seen)
             return operation
@@ -200,42 +141,39 @@ class Walker(abc.ABC):
             )
         return Operation(committed, iterator=iter(intents))
 
-    def _add(self, operation: Operation, intent: Any, seen: dict[bytes, Any]) -> None:
-        """Add an intent to `operation`, unless `seen` has the same key with the same guarantee and request."""
+    def _add(self, operation: Operation[C, E], intent: object, seen: dict[bytes, E]) -> None:
+        """Add an intent to `operation`, unless `seen` has the same call."""
         if not isinstance(intent, Intent):
             raise TypeError(f"intents must return Intent objects, not {type(intent).__name__}")
-        call = self.prepare(intent, operation.committed.position)
-        first = seen.setdefault(call.encoded_key, call)
-        if first is call or first.guarantee != call.guarantee or call.request not in (None, first.request):
-            operation.effects.append(PlannedEffect(intent, call))
+        effect = self._source.prepare(intent, operation.committed.position)
+        first = seen.setdefault(effect.encoded_key, effect)
+        if first is effect or not effect.repeats(first):
+            operation.effects.append(effect)
 
-    def _run(self, operation: Operation) -> Steps[None]:
-        stop: _Stop | BaseException | None
+    def _run(self, operation: Operation[C, E]) -> Steps[None]:
+        """Settle an operation, or else halt the later ones."""
+        stop: Stop | BaseException | None
         try:
             stop = yield from self._settle_effects(operation)
+        except GeneratorExit:
+            raise
         except BaseException as failure:  # noqa: BLE001 - raised once the running operations have ended
             stop = failure
-        operation.is_settled = stop is None
-        if stop is not None:
-            yield from self._stop(operation, stop)
-
-    def _stop(self, operation: Operation, stop: _Stop | BaseException) -> Steps[None]:
-        committed = operation.committed
-        if isinstance(stop, GeneratorExit):
-            raise stop
-        if isinstance(stop, tuple):
-            self.window.halt(committed.position, Stop(committed.position, committed.stream, committed.op_id, *stop))
-        elif not isinstance(stop, HaltedError):
-            self.window.halt(committed.position, stop)
+        if stop is None:
+            operation.is_settled = True
+            return
+        if not isinstance(stop, HaltedError):
+            self._window.halt(operation.committed.position, stop)
         operation.iterator = None  # Finalize the application's generator now, not when the error is dropped.
-        yield from self.withdraw(operation.effects)
+        for effect in operation.effects:
+            yield from effect.withdraw()
 
-    def _settle_effects(self, operation: Operation) -> Steps[_Stop | None]:
-        """Settle an operation's effects in order. If an effect stops recovery, return `(key, reason, error)`."""
+    def _settle_effects(self, operation: Operation[C, E]) -> Steps[Stop | None]:
+        """Settle an operation's effects in order. Return a `Stop` if one of them stops recovery."""
         effects, is_lazy = operation.effects, operation.iterator is not None
-        seen: dict[bytes, Any] = {}
-        if operation.unfinished and not is_lazy and (orphan := (yield from self.find_orphan(operation))):
-            return orphan, "orphaned", None
+        seen: dict[bytes, E] = {}
+        if operation.unfinished and not is_lazy and (stop := (yield from self._stop_at_orphan(operation))):
+            return stop
 
         index = 0
         while index < len(effects) or (is_lazy and (yield from self._pull(operation, seen))):
@@ -244,49 +182,67 @@ class Walker(abc.ABC):
             if effect.is_accepted:
                 operation.outcomes.append("reused")
                 continue
-            self.check_halted(operation.committed.position)
-            status = following = None
-            if self._policies["on_unresolved"] == "retry" and not is_lazy:
+            self._window.check_halted(operation.committed.position)
+            if self._options.on_unresolved == "retry" and not is_lazy:
                 following = yield from self._next_to_start(effects, index)
+                status = yield from effect.settle(following, self._window.check_halted)
             else:
-                status = yield from self.look_up(effect)
-                if is_lazy and status.name == "new" and (orphan := (yield from self.find_orphan(operation))):
-                    return orphan, "orphaned", None
-                if status.name in ("new", "unfinished"):
-                    answer = yield from self._ask("on_unresolved", operation, effect, status)
-                    if answer == "skip":
-                        return effect.intent.key, "skipped", None
-                    if answer == "pass":
-                        yield from self.mark_passed(effect)
-                        operation.outcomes.append("passed")
-                        return None
-                    status = None
-            if status is None:
-                status = yield from self.settle(effect, following)
+                recorded = yield from effect.read_status()
+                is_new = isinstance(recorded, Unsettled) and recorded.is_new
+                if is_lazy and is_new and (stop := (yield from self._stop_at_orphan(operation))):
+                    return stop
+                status = yield from self._settle_by_policy(operation, effect, recorded)
 
-            if status.name in _SUCCESSES:
-                operation.outcomes.append(status.name)
-                continue
-            if status.name == "uncertain":
-                operation.outcomes.append("uncertain")
-                is_acknowledged = status.record.via == "resolve"
-                if is_acknowledged or (yield from self._ask("on_uncertain", operation, effect, status)) == "accept":
-                    continue
-            return effect.intent.key, status.name, status.error
+            match status.name:
+                case "ran" | "reused" | "reconciled":
+                    operation.outcomes.append(status.name)
+                case "passed":
+                    operation.outcomes.append("passed")
+                    return None
+                case "uncertain":
+                    operation.outcomes.append("uncertain")
+                    if not (yield from self._accepts_uncertain(operation, effect, status)):
+                        return _stop(operation.committed, effect.intent.key, "uncertain", status.error)
+                case reason:
+                    return _stop(operation.committed, effect.intent.key, reason, status.error)
 
         if operation.unfinished:
-            if is_lazy and (orphan := (yield from self.find_orphan(operation))):
-                return orphan, "orphaned", None
-            yield from self.unmark_passed(operation)
+            if is_lazy and (stop := (yield from self._stop_at_orphan(operation))):
+                return stop
+            yield from self._source.unmark_passed(operation)
         return None
 
-    def _pull(self, operation: Operation, seen: dict[bytes, Any]) -> Steps[bool]:
+    def _settle_by_policy(self, operation: Operation[C, E], effect: E, recorded: Status | Unsettled) -> Steps[Status]:
+        """Let `on_unresolved` decide about an effect that is not settled."""
+        if isinstance(recorded, Status):
+            return recorded
+        answer = yield from self._ask("on_unresolved", operation, effect, recorded.record)
+        if answer == "skip":
+            return Status("skipped")
+        if answer == "pass":
+            yield from self._source.mark_passed(effect)
+            return Status("passed")
+        return (yield from effect.settle(None, self._window.check_halted))
+
+    def _accepts_uncertain(self, operation: Operation[C, E], effect: E, status: Status) -> Steps[bool]:
+        if status.is_acknowledged:
+            return True
+        answer = yield from self._ask("on_uncertain", operation, effect, status.record)
+        return answer == "accept"
+
+    def _stop_at_orphan(self, operation: Operation[C, E]) -> Steps[Stop | None]:
+        if self._options.on_orphaned == "ignore":
+            return None
+        key = yield from self._source.find_orphan(operation)
+        return None if key is None else _stop(operation.committed, key, "orphaned", None)
+
+    def _pull(self, operation: Operation[C, E], seen: dict[bytes, E]) -> Steps[bool]:
         """Add the next effect from an operation's iterator. Return whether there was one."""
         count = len(operation.effects)
         while len(operation.effects) == count:
-            self.check_halted(operation.committed.position)
+            self._window.check_halted(operation.committed.position)
             try:
-                intent = yield from self.call(next, operation.iterator, _END)
+                intent = yield Callback(next, (operation.iterator, _END))
                 if intent is _END:
                     return False
                 self._add(operation, intent, seen)
@@ -295,7 +251,7 @@ class Walker(abc.ABC):
                 raise
         return True
 
-    def _next_to_start(self, effects: list[PlannedEffect], start: int) -> Steps[PlannedEffect | None]:
+    def _next_to_start(self, effects: list[E], start: int) -> Steps[E | None]:
         """Return the next effect to run, from `effects[start:]` or a later operation, or `None` if that is unknown.
 
         Its intent can be committed together with the outcome of the current effect, which saves a commit.
@@ -315,83 +271,48 @@ class Walker(abc.ABC):
                     return effect
         return None
 
-    def _ask(self, name: str, operation: Operation, effect: PlannedEffect, status: Status) -> Steps[str]:
-        answer = self._policies[name]
+    def _ask(self, name: str, operation: Operation[C, E], effect: E, record: object) -> Steps[str]:
+        """Return the answer of the policy with this name, which is a string or a function."""
+        answer = getattr(self._options, name)
         if not isinstance(answer, str):
-            self.check_halted(operation.committed.position)
-            answer = yield from self.call(answer, effect.intent, status.record)
+            self._window.check_halted(operation.committed.position)
+            answer = yield Callback(answer, (effect.intent, record))
             if not isinstance(answer, str) or answer not in ANSWERS[name]:
                 choices = ", ".join(ANSWERS[name])
                 raise ValueError(f"{name} must return one of {choices} for {effect.intent.key!r}, not {answer!r}")
-            self.check_halted(operation.committed.position)
+            self._window.check_halted(operation.committed.position)
         return answer
 
-    def check_halted(self, position: int) -> None:
-        """Raise `HaltedError` if the operation at a position may start no more effects."""
-        if self.window.is_halted(position):
-            raise HaltedError
 
-    @abc.abstractmethod
-    def read_page(self) -> Steps[list[Any]]:
-        """Return the next operations, or `[]` at the end. If a read fails, all later calls raise the same error."""
-
-    @abc.abstractmethod
-    def prepare(self, intent: Intent, position: int) -> Any:
-        """Validate an intent of the operation at a position, and return the value for `PlannedEffect.call`."""
-
-    @abc.abstractmethod
-    def prefetch(self, operations: list[Operation]) -> Steps[None]:
-        """Look up the operations' effects together, and set `Operation.unfinished` and `PlannedEffect.is_accepted`."""
-
-    @abc.abstractmethod
-    def look_up(self, effect: PlannedEffect) -> Steps[Status]:
-        """Return an effect's current status: "new", "unfinished", "reused" or "uncertain"."""
-
-    @abc.abstractmethod
-    def settle(self, effect: PlannedEffect, following: PlannedEffect | None) -> Steps[Status]:
-        """Reuse, run or reconcile `effect`. A successful run's commit may include the intent of `following`.
-
-        Only errors that are not specific to the effect are raised.
-        """
-
-    @abc.abstractmethod
-    def withdraw(self, effects: list[PlannedEffect]) -> Steps[None]:
-        """Record "not-started" for each of `effects` whose intent was committed in advance, but that never ran."""
-
-    @abc.abstractmethod
-    def find_orphan(self, operation: Operation) -> Steps[Key | None]:
-        """Return the key of an orphaned effect: one that is unfinished and is not among the operation's effects."""
-
-    @abc.abstractmethod
-    def mark_passed(self, effect: PlannedEffect) -> Steps[None]:
-        """Record that `on_unresolved` answered "pass" for an effect, so that its operation cannot be compacted."""
-
-    @abc.abstractmethod
-    def unmark_passed(self, operation: Operation) -> Steps[None]:
-        """Undo `mark_passed` for an operation whose effects have now settled, so that it can be compacted."""
-
-    @abc.abstractmethod
-    def call(self, function: Callable[..., Any], *arguments: Any) -> Steps[Any]:
-        """Call an application's function."""
-
-    @abc.abstractmethod
-    def call_each(self, function: Callable[[Any], Any], items: list[Any], results: list[Any]) -> Steps[None]:
-        """Call an application's function for each item, appending to `results`."""
-
-    @abc.abstractmethod
-    def report(self, progress: Callable[..., Any], *, is_last: bool) -> Steps[None]:
-        """Report the cursor to a progress callback."""
-
-    @abc.abstractmethod
-    def spawn(self, steps: Steps[None], operation: Operation) -> Steps[None]:
-        """Start settling an operation concurrently."""
-
-    @abc.abstractmethod
-    def join(self) -> Steps[tuple[Operation, BaseException | None]]:
-        """Wait for any operation that `spawn` started to end. Return `(operation, its exception or None)`."""
+def _call_each(function: Callable[[C], object], items: list[C], results: list[object]) -> Steps[None]:
+    """Call the application's function for each item. If it raises, `results` has those of the earlier items."""
+    is_coroutine = inspect.iscoroutinefunction(function)
+    while len(results) < len(items):
+        if is_coroutine:
+            result = yield Callback(function, (items[len(results)],))
+        else:
+            result = yield Callback(_call_until_awaitable, (function, items, results))
+        results.append(result)
 
 
-def _with_note(error: Exception, committed: Any) -> Exception:
+def _call_until_awaitable(function: Callable[[C], object], items: list[C], results: list[object]) -> object:
+    """Append `function(item)` to `results` for the remaining items, so that they share one switch to a thread.
+
+    The last result, or the first awaitable one, is returned instead, for the caller of the walker to await.
+    """
+    for item in items[len(results) : -1]:
+        result = function(item)
+        if type(result) is not list and inspect.isawaitable(result):  # The first test is much faster.
+            return result
+        results.append(result)
+    return function(items[-1])
+
+
+def _stop(committed: Committed, key: Key, reason: StopReason, error: BaseException | None) -> Stop:
+    return Stop(committed.position, committed.stream, committed.op_id, key, reason, error)
+
+
+def _with_note(error: Exception, committed: Committed) -> Exception:
     error.add_note(
         f"raised for the intents of operation {committed.op_id!r} in stream {committed.stream!r} "
         f"(position {committed.position})"

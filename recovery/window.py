@@ -8,16 +8,20 @@ from __future__ import annotations
 
 from collections import deque
 from operator import itemgetter
-from typing import Final
+from typing import Final, get_args
 
-from recovery.intents import Settled, Stop
+from recovery.intents import Outcome, Settled, Stop
 
 OPERATIONS_PER_WORKER: Final = 64
 """At most `concurrency` times this many operations start ahead of the cursor. This bounds memory if one is slow."""
 
 
+class HaltedError(Exception):
+    """Raised to end an operation because an earlier one has stopped."""
+
+
 class Window:
-    """The started operations of one recovery. Only `halt` and `is_halted` may be called from other threads."""
+    """The started operations of one recovery. Only `halt` and `check_halted` may be called from other threads."""
 
     def __init__(self, cursor: int, concurrency: int) -> None:
         self.cursor = cursor
@@ -26,7 +30,7 @@ class Window:
         self._concurrency = concurrency
         self._started: deque[int] = deque()
         self._settled: set[int] = set()
-        self._counts = dict.fromkeys(("ran", "reused", "reconciled", "uncertain", "passed"), 0)
+        self._counts = dict.fromkeys(get_args(Outcome), 0)
 
     def is_full(self) -> bool:
         """Return whether an operation must end before the next one starts."""
@@ -37,7 +41,7 @@ class Window:
         self._started.append(position)
         self.running += 1
 
-    def end(self, position: int, outcomes: list[str], is_settled: bool) -> None:
+    def end(self, position: int, outcomes: list[Outcome], is_settled: bool) -> None:
         """Count the outcomes of an operation that has ended, and advance the cursor if possible."""
         for outcome in outcomes:
             self._counts[outcome] += 1
@@ -52,9 +56,11 @@ class Window:
         """Keep the operations after `position` from starting effects, or all operations if `cause` is an interrupt."""
         self.halts.append((position if isinstance(cause, Stop | Exception) else -1, cause))
 
-    def is_halted(self, position: int) -> bool:
-        """Return whether an operation may start no more effects."""
-        return any(halt < position for halt, _ in self.halts)
+    def check_halted(self, position: int) -> None:
+        """Raise `HaltedError` if the operation at a position may start no more effects."""
+        for halt, _ in self.halts:
+            if halt < position:
+                raise HaltedError
 
     def result(self) -> Settled:
         """Return the result once no operation is running, or raise the first error."""

@@ -28,6 +28,11 @@ FORGOTTEN: Final = ERASED_PREFIX + b"forgotten"
 """The `fingerprint` of an operation whose ID may be used again. It stays only to hold its stream's sequence."""
 
 
+PhaseLabel = Literal["intent", "accepted", "uncertain", "failed", "released", "cleared", "late"]
+GuaranteeLabel = Literal["at_most_once", "idempotent"]
+ViaLabel = Literal["run", "reconcile", "resolve"]
+
+
 class _Labelled(IntEnum):
     label: str
     """The name that the public API uses."""
@@ -38,6 +43,8 @@ class _Labelled(IntEnum):
 
 class Phase(_Labelled):
     """The type of an effect event. After `RELEASED` the intent is still open; after `CLEARED` the key is new."""
+
+    label: PhaseLabel
 
     INTENT = 1
     ACCEPTED = 2
@@ -55,12 +62,16 @@ class Phase(_Labelled):
 class Guarantee(_Labelled):
     """Whether an effect may be repeated. The first intent fixes it."""
 
+    label: GuaranteeLabel
+
     AT_MOST_ONCE = 1
     IDEMPOTENT = 2
 
 
 class Via(_Labelled):
     """The source of an outcome."""
+
+    label: ViaLabel
 
     RUN = 1
     RECONCILE = 2

@@ -19,8 +19,8 @@ from journal import _store
 from journal._codec.keys import encode_key
 from journal._codec.payloads import Codec
 from journal._core.effects import late
+from journal._core.effects.calls import Progress
 from journal._core.effects.ledger import SETTLED, follow, phase_prefix
-from journal._core.effects.protocol import EffectCall
 from journal._core.jobs.changes import messages
 from journal._core.log import hooks
 from journal._core.requests import Context
@@ -209,9 +209,10 @@ class Handle:
         if is_write and not self.store.owner:
             raise JournalUsageError(self.store.location)
 
-    def reusable(self, call: EffectCall) -> _store.Row | None:
+    def reusable(self, progress: Progress) -> _store.Row | None:
         """Return an effect's state if it is settled and can be read without waiting."""
         self.check()
+        call = progress.call
         try:
             state = self.store.peek(call.row_key)
         except CorruptRecordError:
@@ -221,7 +222,7 @@ class Handle:
         entry = state.record
         is_same_call = entry.guarantee is call.guarantee and entry.request == call.request
         if entry.phase not in SETTLED or (not is_same_call and call.mismatch(entry)):
-            call.hint = state
+            progress.last_seen = state
             return None
         if self.log.is_enabled(logging.DEBUG):
             self.log.emit("debug", "effect_reused", key=call.key, position=state.position)

@@ -5,11 +5,12 @@ This module has those of `Journal` and `App`. `journal.values.admin` has those o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, NoReturn, TypeVar
 from uuid import UUID
 
 import msgspec
 
+from journal._format.records import GuaranteeLabel, PhaseLabel, ViaLabel
 from journal.errors import StoredKey
 
 T = TypeVar("T")
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     Operation = typing_extensions.TypeVar("Operation", default=Any)
 else:
     Operation = TypeVar("Operation")
+
+EffectPhase = Literal["intent", "accepted", "uncertain", "failed"]
 
 
 class Cursor(int):
@@ -213,7 +216,7 @@ class Accepted(msgspec.Struct, _Response, Generic[T], frozen=True):
     """
 
     proof: T
-    via: str = "resolve"
+    via: ViaLabel = "resolve"
 
 
 class Uncertain(msgspec.Struct, _Response, frozen=True):
@@ -269,13 +272,13 @@ class EffectRecord(msgspec.Struct, _Response, frozen=True):
     """
 
     key: StoredKey
-    guarantee: str
-    phase: str
+    guarantee: GuaranteeLabel
+    phase: EffectPhase
     attempts: int
     first_at: int
     last_at: int
     proof: Any
-    via: str | None
+    via: ViaLabel | None
     reason: str | None
     error: str | None
     owner: str
@@ -310,10 +313,10 @@ class EffectEvent(msgspec.Struct, _Response, frozen=True):
     position: int
     at: int
     key: StoredKey
-    phase: str
+    phase: PhaseLabel
     attempt: int
-    guarantee: str
-    via: str | None
+    guarantee: GuaranteeLabel
+    via: ViaLabel | None
     proof: Any
     reason: str | None
     error: str | None

@@ -28,5 +28,14 @@ Consider `effect("mail-7", run=send, reconcile=find)`:
 7. If the server is unreachable in step 3, `late` commits the outcome afterwards. If another host has ended the intent
    in the meantime, the outcome goes to `LATE_OUTCOMES`.
 
-`ledger` defines the allowed transitions and builds their writes. `steps` records steps. `reading` answers queries.
+Start reading at `protocol`. It uses these modules:
+
+    calls     a call's arguments and its progress
+    intents   records the intent
+    outcomes  records a success or a failure
+    lookups   asks the provider about an attempt that has no outcome
+    endings   ends an attempt whose outcome is unknown or cannot be recorded
+    ledger    defines the allowed transitions, and builds their writes
+
+`steps` records steps, and `reading` answers queries.
 """

@@ -7,7 +7,7 @@ package, a `state` is the index row of the last event, or `None` if the key has 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -15,13 +15,26 @@ from journal import _store
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._format import records
-from journal.errors import CorruptRecordError, EffectPrunedError, Key
-from journal.values import EffectEvent, EffectRecord
+from journal.errors import CorruptRecordError, EffectFailedError, EffectPrunedError, Key
+from journal.values import EffectEvent, EffectPhase, EffectRecord
+
+State = _store.Row[records.EffectEntry]
+
+OUTCOME: Final = _store.SpaceClass.OUTCOME
+"""Lets the write that ends an attempt use the space that is kept for a full disk."""
 
 SETTLED: Final = (records.ACCEPTED, records.UNCERTAIN)
 
 NEVER_RAN: Final = ("passed", "not-started")
 """Reasons of a `failed` event without a run: `recover` passed the effect, or withdrew an intent before running it."""
+
+_PUBLIC_PHASES: Final[dict[records.Phase, EffectPhase]] = {
+    records.INTENT: "intent",
+    records.RELEASED: "intent",
+    records.ACCEPTED: "accepted",
+    records.UNCERTAIN: "uncertain",
+    records.FAILED: "failed",
+}
 
 _OUTCOMES: Final = frozenset({records.ACCEPTED, records.UNCERTAIN, records.FAILED})
 
@@ -88,17 +101,25 @@ def restart(
 
 
 def follow(
-    state: _store.Row[records.EffectEntry],
+    state: State,
     phase: records.Phase,
     at: int,
     via: records.Via | None = None,
-    **fields: Any,
+    *,
+    proof: bytes | None = None,
+    reason: str | None = None,
+    error: str | None = None,
+    grace: int = 0,
+    may_have_happened: bool = False,
 ) -> records.EffectEntry:
-    """Build the next event after `state`, with the given `phase` and `fields`. For an intent, use `restart`."""
+    """Build the next event after `state`, with the given fields. For an intent, use `restart`."""
     last = state.record
     check_transition(last.phase, phase, last.guarantee, via)
+    not_after = started_at = 0
     if phase is records.RELEASED or phase is records.FAILED:
-        fields.update(grace=last.grace, not_after=last.not_after, started_at=last.started_at or last.at)
+        grace = last.grace
+        not_after = last.not_after
+        started_at = last.started_at or last.at
     return records.EffectEntry(
         phase,
         last.key,
@@ -110,12 +131,18 @@ def follow(
         last.owner,
         last.request,
         last.operation,
-        via=via,
-        **fields,
+        grace,
+        not_after,
+        via,
+        proof,
+        reason,
+        error,
+        started_at,
+        may_have_happened,
     )
 
 
-def accept(started: _store.Row[records.EffectEntry], at: int, proof: bytes) -> records.EffectEntry:
+def accept(started: State, at: int, proof: bytes) -> records.EffectEntry:
     """Build the `ACCEPTED` event for a successful run of the intent `started`. This is a faster form of `follow`."""
     intent = started.record
     return msgspec.structs.replace(
@@ -132,7 +159,7 @@ def accept(started: _store.Row[records.EffectEntry], at: int, proof: bytes) -> r
 
 
 def advance(
-    state: _store.Row[records.EffectEntry] | None,
+    state: State | None,
     entries: Sequence[records.EffectEntry],
     space_class: _store.SpaceClass = _store.SpaceClass.NEW_WORK,
 ) -> _store.Write:
@@ -144,6 +171,16 @@ def advance(
     return _store.Write({keys[0]: state.position}, entries, [(key, None) for key in keys], space_class)
 
 
+def state_after(result: _store.Receipt | _store.Conflict) -> State | None:
+    """Return the state that a commit produced, or `None` if its last record is not an effect's event."""
+    if isinstance(result, _store.Conflict):
+        return None
+    entries = result.write.records
+    if not entries or not isinstance(entries[-1], records.EffectEntry):
+        return None
+    return _store.Row(b"", result.position + len(entries) - 1, entries[-1])
+
+
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     """Return an effect's row keys in the tables `(EFFECTS, PRUNED, OPEN)`. At most one of these rows exists."""
     name = _store.shorten(encoded_key)
@@ -151,7 +188,7 @@ def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
     return closed, _store.PRUNED + _store.digest(closed), _store.OPEN + name
 
 
-def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
+def read_state(reader: _store.Reader, encoded_key: bytes) -> State | None:
     """Read a key's state.
 
     Raises:
@@ -164,7 +201,7 @@ def read_state(reader: _store.Reader, encoded_key: bytes) -> _store.Row[records.
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
+def pick_state(rows: Sequence[_store.Row | None], encoded_key: bytes) -> State | None:
     """Return the row of an effect's last event, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.
@@ -180,7 +217,7 @@ def phase_prefix(phase: records.Phase) -> bytes:
     return _store.OPEN if phase is records.INTENT else _store.PHASES + bytes([phase])
 
 
-def scan_phases(reader: _store.Reader, *phases: records.Phase) -> Iterator[_store.Row[records.EffectEntry]]:
+def scan_phases(reader: _store.Reader, *phases: records.Phase) -> Iterator[State]:
     """Yield the states of all effects in the given phases, corrupt ones included."""
     for phase in phases:
         yield from _store.scan_all(reader, phase_prefix(phase))
@@ -189,6 +226,11 @@ def scan_phases(reader: _store.Reader, *phases: records.Phase) -> Iterator[_stor
 def may_have_happened(entry: records.EffectEntry) -> bool:
     """Return whether an unfinished effect may have reached its provider."""
     return entry.phase is not records.FAILED or entry.may_have_happened
+
+
+def has_succeeded(entry: records.EffectEntry) -> bool:
+    """Return whether `run` returned a result that could not be stored."""
+    return entry.phase is records.RELEASED and entry.reason == "proof-rejected"
 
 
 def is_permanent(entry: records.EffectEntry) -> bool:
@@ -201,13 +243,14 @@ def is_final(entry: records.EffectEntry) -> bool:
     return entry.phase in SETTLED or is_permanent(entry)
 
 
-def phase_of(state: _store.Row[records.EffectEntry] | None) -> str:
+def phase_of(state: State | None) -> EffectPhase | Literal["none"]:
     """Return the public name of a state's phase, or "none"."""
-    phase = records.CLEARED if state is None else state.record.phase
-    return {records.CLEARED: "none", records.RELEASED: "intent"}.get(phase, phase.label)
+    if state is None or state.record.phase is records.CLEARED:
+        return "none"
+    return _PUBLIC_PHASES[state.record.phase]
 
 
-def record_of(state: _store.Row[records.EffectEntry] | None) -> EffectRecord | None:
+def record_of(state: State | None) -> EffectRecord | None:
     """Return the public form of a state, or `None` if the key is new."""
     if state is None or state.record.phase is records.CLEARED:
         return None
@@ -215,7 +258,7 @@ def record_of(state: _store.Row[records.EffectEntry] | None) -> EffectRecord | N
     return EffectRecord(
         key=event.key,
         guarantee=event.guarantee,
-        phase=phase_of(state),
+        phase=_PUBLIC_PHASES[state.record.phase],
         attempts=event.attempt,
         first_at=state.record.first_at,
         last_at=event.at,
@@ -228,7 +271,12 @@ def record_of(state: _store.Row[records.EffectEntry] | None) -> EffectRecord | N
     )
 
 
-def event_of(row: _store.Row[records.EffectEntry]) -> EffectEvent:
+def failed_error(key: Key, state: State, *, has_happened: bool = False) -> EffectFailedError:
+    """Return the error for a failed state."""
+    return EffectFailedError(key, state.record.error or state.record.reason or "", record_of(state), has_happened)
+
+
+def event_of(row: State) -> EffectEvent:
     """Return the public form of an event. Raise `CorruptRecordError` if its key or proof does not decode."""
     entry = row.record
     key: Key | None = None
@@ -252,20 +300,20 @@ def event_of(row: _store.Row[records.EffectEntry]) -> EffectEvent:
     )
 
 
-def read_effect(reader: _store.Reader, encoded_key: bytes) -> _store.Row[records.EffectEntry] | None:
+def read_effect(reader: _store.Reader, encoded_key: bytes) -> State | None:
     """Read an effect's state, or `None` if it is new or pruned."""
     closed, _, opened = reader.get(row_keys(encoded_key))
     return closed or opened
 
 
-def is_open(state: _store.Row[records.EffectEntry] | None) -> bool:
+def is_open(state: State | None) -> bool:
     """Return whether an effect may have happened and has no final outcome."""
     if state is None or state.record.phase in (*SETTLED, records.CLEARED):
         return False
     return may_have_happened(state.record) and not is_permanent(state.record)
 
 
-def may_still_happen(state: _store.Row[records.EffectEntry] | None) -> bool:
+def may_still_happen(state: State | None) -> bool:
     """Return whether an effect is open, or became uncertain without waiting for its grace period."""
     if state is not None and state.record.phase is records.UNCERTAIN:
         return state.record.grace > 0

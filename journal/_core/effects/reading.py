@@ -10,15 +10,15 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from operator import attrgetter, itemgetter
-from typing import Any, Final
+from typing import Final
 
 from journal import _store
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._core.effects.ledger import event_of, phase_prefix, read_state, record_of
 from journal._core.validation import check_limit
 from journal._format.records import FAILED, UNCERTAIN, EffectEntry
-from journal.errors import CorruptRecordError
-from journal.values import EffectEvent, EffectRecord
+from journal.errors import CorruptRecordError, Key
+from journal.values import EffectEvent, EffectPhase, EffectRecord
 
 # `OPEN` is read again last, to find an effect that moved there from the other table between the first two reads.
 _UNFINISHED_TABLES: Final = (_store.OPEN, phase_prefix(FAILED), _store.OPEN)
@@ -31,12 +31,12 @@ _TABLES_BY_PHASE: Final = {
 }
 
 
-def record(reader: _store.Reader, key: Any) -> EffectRecord | None:
+def record(reader: _store.Reader, key: Key) -> EffectRecord | None:
     """Return an effect's record, or `None` if the key is new."""
     return record_of(read_state(reader, encode_key(key)))
 
 
-def history(reader: _store.Reader, key: Any) -> list[EffectEvent]:
+def history(reader: _store.Reader, key: Key) -> list[EffectEvent]:
     """Return an effect's events, oldest first."""
     encoded_key = encode_key(key)
     rows = read_current_events(reader, encoded_key, read_state) + read_late_events(reader, encoded_key)
@@ -76,24 +76,24 @@ def read_events(reader: _store.Reader, state: _store.Row[EffectEntry]) -> list[_
 
 
 def effect_pages(
-    reader: _store.Reader, phase: Any, prefix: Any, after: Any, limit: Any
+    reader: _store.Reader, phase: EffectPhase | None, prefix: Key | None, after: Key | None, limit: int | None
 ) -> Iterator[list[EffectRecord]]:
     """Iterate over pages of effects in key order."""
-    if not isinstance(phase, str | None) or phase not in _TABLES_BY_PHASE:
+    if phase not in tuple(_TABLES_BY_PHASE):
         raise ValueError(f"phase must be one of intent, accepted, uncertain, failed, not {phase!r}")
-    prefix = b"" if prefix is None else encode_prefix(prefix)
-    pages = _scan_effects(reader, _TABLES_BY_PHASE[phase], prefix, b"" if after is None else encode_key(after))
+    start = b"" if prefix is None else encode_prefix(prefix)
+    pages = _scan_effects(reader, _TABLES_BY_PHASE[phase], start, b"" if after is None else encode_key(after))
     return _record_pages(pages, phase, check_limit(limit))
 
 
-def unfinished_pages(reader: _store.Reader, prefix: Any) -> Iterator[list[EffectRecord]]:
+def unfinished_pages(reader: _store.Reader, prefix: Key | None) -> Iterator[list[EffectRecord]]:
     """Iterate over open and failed effects."""
     pages = _scan_effects(reader, _UNFINISHED_TABLES, b"" if prefix is None else encode_prefix(prefix), b"")
     return _record_pages(pages, None, sys.maxsize)
 
 
 def _record_pages(
-    pages: Iterator[list[_store.Row[EffectEntry]]], phase: str | None, left: int
+    pages: Iterator[list[_store.Row[EffectEntry]]], phase: EffectPhase | None, left: int
 ) -> Iterator[list[EffectRecord]]:
     while left and (rows := next(pages, None)) is not None:
         found = (each for each in map(checked_record, rows) if each and phase in (None, each.phase))

@@ -10,13 +10,13 @@ import msgspec
 
 from journal._codec.keys import encode_key
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError
-from journal._core.effects.protocol import unreadable_result
+from journal._core.effects.calls import unreadable_result
 from journal._core.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._core.validation import check_function, describe_mistake
 from journal._format.records import ERASED, StepRecord
 from journal._store import PRUNED, STEPS, Conflict, Receipt, Row, Write, digest, shorten
 from journal._support.sizes import VALUE_BYTES_MAX
-from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError, describe_key
+from journal.errors import CorruptRecordError, EffectConflictError, EffectPrunedError, Key, describe_key
 from journal.values import Found
 
 
@@ -40,7 +40,7 @@ class StepCall:
     """
 
     def __init__(
-        self, ctx: Context, key: Any, body: Callable[[], Any], returns: Any, request: bytes | None = None
+        self, ctx: Context, key: Key, body: Callable[[], Any], returns: object, request: bytes | None = None
     ) -> None:
         self.ctx = ctx
         self.key = key
@@ -120,7 +120,7 @@ class StepCall:
             raise unreadable_result(self.key, self._codec, row.position, error) from error
 
 
-def step(ctx: Context, key: Any, body: Callable[[], Any], returns: Any) -> Steps[Any]:
+def step(ctx: Context, key: Key, body: Callable[[], Any], returns: object) -> Steps[Any]:
     """Return a step's recorded result, running `body` first if there is none. See `Journal.step`."""
     call = StepCall(ctx, key, body, returns)
     row = yield from call.read()
@@ -129,7 +129,7 @@ def step(ctx: Context, key: Any, body: Callable[[], Any], returns: Any) -> Steps
     return call.value(row)
 
 
-def step_result(ctx: Context, key: Any, returns: Any) -> Steps[Found[Any] | None]:
+def step_result(ctx: Context, key: Key, returns: object) -> Steps[Found[Any] | None]:
     """Return a step's recorded result, or `None` if there is none. See `Journal.step_result`."""
     call = StepCall(ctx, key, lambda: None, returns)
     row = yield from call.read()

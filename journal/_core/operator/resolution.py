@@ -11,8 +11,8 @@ import msgspec
 from journal._codec.keys import encode_key
 from journal._codec.payloads import ValueRejectedError
 from journal._core import tombstones
-from journal._core.effects.ledger import advance, follow, read_state, record_of, row_keys
-from journal._core.effects.protocol import has_succeeded, running_owner
+from journal._core.effects.ledger import advance, follow, has_succeeded, read_state, record_of, row_keys
+from journal._core.effects.protocol import running_owner
 from journal._core.effects.reading import read_events, read_late_events
 from journal._core.jobs.changes.resuming import waking_jobs
 from journal._core.jobs.model import reading

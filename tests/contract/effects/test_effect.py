@@ -123,7 +123,7 @@ def test_not_performed_accepts_unprintable_cause(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("via", ["run", "reconcile"])
-def test_accepted_effect_is_reused(j: Journal, via: str) -> None:
+def test_accepted_effect_is_reused(j: Journal, via: Any) -> None:
     if via == "reconcile":
         leave_open(j, "k")
     j.effect("k", run=lambda: "m-1", reconcile=lambda _: "m-1")

@@ -591,7 +591,7 @@ def with_uncertain(j: Journal, *, when: str) -> Intents:
 
 @pytest.mark.parametrize("when", ["before", "during recovery"])
 @pytest.mark.parametrize("policy", ["accept", "callable"])
-def test_accept_policy_continues_past_uncertain_effect(j: Journal, when: str, policy: str) -> None:
+def test_accept_policy_continues_past_uncertain_effect(j: Journal, when: str, policy: Any) -> None:
     intents = with_uncertain(j, when=when)
     policies: dict[str, dict[str, Any]] = {
         "accept": {"on_uncertain": "accept"},
@@ -606,7 +606,7 @@ def test_accept_policy_continues_past_uncertain_effect(j: Journal, when: str, po
 
 @pytest.mark.parametrize("when", ["before", "during recovery"])
 @pytest.mark.parametrize("policy", ["stop", "callable"])
-def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: str) -> None:
+def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: Any) -> None:
     intents = with_uncertain(j, when=when)
 
     settled = j.recover(0, intents=intents, on_uncertain="stop" if policy == "stop" else lambda *_: "stop")
@@ -656,7 +656,7 @@ def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -
 
 @pytest.mark.parametrize("policy", ["accept", "stop"])
 @pytest.mark.parametrize("reconcile", [None, Stub()], ids=["run_effect", "effect"])
-def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: Any, policy: str) -> None:
+def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: Any, policy: Any) -> None:
     append(j, "a", "b")
 
     def run() -> str:
@@ -802,7 +802,7 @@ def test_pass_policy_does_not_overwrite_concurrent_run(j: Journal, state: str) -
     blocker = BlockingStub("theirs")
     calls: list[BackgroundCall[Any]] = []
 
-    def policy(*_: Any) -> str:
+    def policy(*_: Any) -> Any:
         calls.append(BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused())))
         blocker.wait_until_entered()
         if state == "accepted":
@@ -846,7 +846,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
             invoked(c)
         return [effect(("k", c.operation))]
 
-    def policy(intent: Intent, record: Any) -> str:
+    def policy(intent: Intent, record: Any) -> Any:
         if source == "on_unresolved":
             invoked(intent)
         return "retry"
@@ -1030,7 +1030,7 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
             yield Intent(key, run(key), unused() if n % 2 else None)
             check("iterable")
 
-    def policy(*_: Any) -> str:
+    def policy(*_: Any) -> Any:
         check("policy")
         return "retry"
 
@@ -1043,7 +1043,7 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("policy", ["constant", "callable"])
-def test_failure_does_not_record_next_intent(j: Journal, policy: str) -> None:
+def test_failure_does_not_record_next_intent(j: Journal, policy: Any) -> None:
     options: dict[str, Any] = {} if policy == "constant" else {"on_unresolved": lambda *_: "retry"}
     for name, answer in {"absent": NotPerformed("no"), "boom": Boom("no"), "bad": float("nan")}.items():
         append(j, name)

@@ -560,7 +560,7 @@ def test_stop_cancels_wait_for_other_process(
 
 @pytest.mark.parametrize("policy", ["accept", "stop"])
 @pytest.mark.parametrize("when", ["before", "during recovery"])
-def test_on_uncertain_policy_is_applied(j: Journal, when: str, policy: str) -> None:
+def test_on_uncertain_policy_is_applied(j: Journal, when: str, policy: Any) -> None:
     append(j, *range(6))
     for number in (2, 4):
         (leave_uncertain if when == "before" else leave_open)(j, ("k", number))
@@ -693,12 +693,12 @@ def test_callback_error_waits_for_earlier_operations(j: Journal, source: str) ->
     leave_uncertain(j, ("k", 4))
     booms = {number: Boom(str(number)) for number in (4, 5)}
 
-    def policy(intent: Intent, record: Any) -> str:
+    def policy(intent: Intent, record: Any) -> Any:
         if source == "on_unresolved" and cast("Any", intent.key)[1] in booms:
             raise booms[cast("Any", intent.key)[1]]
         return "retry"
 
-    def on_uncertain(intent: Intent, record: Any) -> str:
+    def on_uncertain(intent: Intent, record: Any) -> Any:
         if source == "on_uncertain":
             raise booms[4]
         return "accept"

@@ -31,7 +31,7 @@ def test_nothing_ships_after_an_uncertain_charge(j: Journal) -> None:
 
 
 @pytest.mark.parametrize("on_orphaned", ["stop", "ignore"])
-def test_passed_operation_is_kept_until_all_of_its_intents_settle(j: Journal, on_orphaned: str) -> None:
+def test_passed_operation_is_kept_until_all_of_its_intents_settle(j: Journal, on_orphaned: Any) -> None:
     plan = [Intent("charge", Stub("id")), Intent("ship", Stub("id"))]
     for _ in range(2):
         j.recover(intents=lambda _: plan, on_unresolved="pass")

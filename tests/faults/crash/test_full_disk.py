@@ -6,6 +6,7 @@ import pathlib
 import shutil
 import subprocess
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -72,7 +73,7 @@ def unexpected_reconcile(signal: Signal) -> None:
     raise AssertionError(f"{signal.key} was reconciled, so its outcome had not been recorded")
 
 
-def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[str, str]], dict[str, str], list[str]]:
+def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[str, str]], dict[str, Any], list[str]]:
     """Return the operations, the phase of each effect and the problems found by `verify`."""
     with journal.open(path, readonly=readonly) as j:
         operations = [(c.stream, c.op_id) for c in j.read()]

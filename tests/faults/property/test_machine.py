@@ -394,15 +394,15 @@ class JournalMachine(RuleBasedStateMachine):
         number: int,
         stream: str | None,
         limit: int | None,
-        constant: str | None,
-        on_uncertain: str,
+        constant: Any,
+        on_uncertain: Any,
     ) -> None:
         rng = random.Random(seed)
         cursor = self.model.floor() if number % 2 else self.cursor_at(number)
         plan = self.plan(rng, dies=False)
         results = rng.choices(["retry", "retry", "retry", "pass", "skip"], k=len(KEYS))
 
-        def policy(key: Any) -> str:
+        def policy(key: Any) -> Any:
             return constant or results[KEYS.index(key)]
 
         real: list[Settled] = []

@@ -84,7 +84,7 @@ class Providers:
 
 def recover(
     path: Path, kinds: list[str], implied: list[list[int]], concurrency: int, policies: dict[str, Any]
-) -> tuple[Settled, list[list[str]], list[int]]:
+) -> tuple[Settled, list[list[Any]], list[int]]:
     """Recover a new journal. Return the result, the history of each key and the deliveries."""
     providers = Providers(kinds)
 

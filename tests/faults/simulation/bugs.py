@@ -7,9 +7,8 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._core import recover as recovery
-from journal._core.effects import protocol as effects
-from journal._core.effects.protocol import EffectCall
+from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
+from journal._core.effects.calls import EffectCall, Progress
 from journal._core.jobs.changes import endings
 from journal._core.jobs.limits import permits
 from journal._core.jobs.limits.limits import LimitState, LimitStates
@@ -24,7 +23,7 @@ from journal._format import job_index as keys
 from journal._format.records import VIA_RECONCILE, VIA_RUN, Via
 from journal._store import Write
 from recovery import Verdict
-from recovery.walker import Walker
+from recovery.window import Window
 
 
 class Bug(NamedTuple):
@@ -38,19 +37,20 @@ class Bug(NamedTuple):
     """Probabilities of faults, and other settings, that expose the bug sooner."""
 
 
-def _unguarded(via: Via | None) -> Bug:
+def _unguarded(module: Any, via: Via | None) -> Bug:
     def advance(real: Any, state: Any, entries: Any, *space_class: Any) -> Any:
         write = real(state, entries, *space_class)
         return replace(write, guards={}) if entries[0].via is via else write
 
-    return Bug(effects, "advance", advance, "does not follow the last one")
+    return Bug(module, "advance", advance, "does not follow the last one")
 
 
-def _run_first(real: Any, call: EffectCall) -> Any:
-    while call.lease is None:
-        call.lease = yield Acquire(call.row_key, call.key, call.guarantee, call.request)
-    yield Run(call.intent.run, call._intent_event(None))
-    return (yield from real(call))
+def _run_first(real: Any, progress: Progress) -> Any:
+    call = progress.call
+    while progress.lease is None:
+        progress.lease = yield Acquire(call.row_key, call.key, call.guarantee, call.request)
+    yield Run(call.intent.run, intents.new_event(progress, None))
+    return (yield from real(progress))
 
 
 def _never_reconcile(real: Any, *case: Any) -> Any:
@@ -76,31 +76,31 @@ def _without_limits(real: Any, permit: Permit) -> Any:
 
 
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
-    return Bug(effects, "_knowledge", lambda real, *case: real(*case).replace(knowledge, "ended"), violation, faults)
+    return Bug(lookups, "_knowledge", lambda real, *case: real(*case).replace(knowledge, "ended"), violation, faults)
 
 
 EFFECT_BUGS: Final = {
-    "intent is not guarded": _unguarded(None),
-    "late outcome replaces the first": _unguarded(VIA_RUN),
-    "stale answer is recorded": _unguarded(VIA_RECONCILE),
-    "run precedes the intent": Bug(EffectCall, "settle", _run_first, "without a durable intent"),
+    "intent is not guarded": _unguarded(intents, None),
+    "late outcome replaces the first": _unguarded(outcomes, VIA_RUN),
+    "stale answer is recorded": _unguarded(lookups, VIA_RECONCILE),
+    "run precedes the intent": Bug(protocol, "settle", _run_first, "without a durable intent"),
     # With an unstorable result, this bug can violate another invariant first.
     "intent is not released": Bug(
-        EffectCall, "_end_own_intent", _do_nothing, "left in flight", {"unstorable-result": 0}
+        effect_endings, "end_intent", _do_nothing, "left in flight", {"unstorable-result": 0}
     ),
     "intent is not withdrawn": Bug(
-        recovery._Recovery, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
+        effect_endings, "withdraw", _do_nothing, "left in flight", {"application-raises": 0.6, "busy": 0.2}
     ),
-    "open intent runs again": Bug(effects, "decide", _never_reconcile, "was repeated|was discarded"),
-    "restore is ignored": Bug(effects, "read_restored", lambda *_: None, "held effect was started"),
-    "stop is ignored": Bug(Walker, "check_halted", _do_nothing, "after recovery stopped"),
+    "open intent runs again": Bug(protocol, "decide", _never_reconcile, "was repeated|was discarded"),
+    "restore is ignored": Bug(protocol, "read_restored", lambda *_: None, "held effect was started"),
+    "stop is ignored": Bug(Window, "check_halted", _do_nothing, "after recovery stopped"),
     "grace is ignored": _ignoring("within-grace", "within grace", {"request-times-out": 0.5}),
     "silent owner counts as dead": _ignoring("owner-silent", "silent owner", {"always-silent": 1}),
     "rejected result is ignored": Bug(
-        effects, "has_succeeded", lambda *_: False, "rejected result", {"unstorable-result": 0.5}
+        ledger, "has_succeeded", lambda *_: False, "rejected result", {"unstorable-result": 0.5}
     ),
     "window never ends": Bug(
-        EffectCall, "_is_repeatable", lambda real, call, last: real(call, replace(last, first_at=1 << 62)), "repeated"
+        EffectCall, "is_repeatable", lambda real, call, last: real(call, replace(last, first_at=1 << 62)), "repeated"
     ),
 }
 

@@ -16,7 +16,7 @@ import pytest
 from greenlet import getcurrent
 
 import journal
-from journal._core import recover
+from journal._core.consumers import recover
 from journal._core.requests import Acquire, DeadlineError, Pause
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool

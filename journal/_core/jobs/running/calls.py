@@ -9,8 +9,10 @@ from msgspec.structs import replace
 
 from journal import errors
 from journal._core.effects import ledger
+from journal._core.effects.calls import EffectCall
 from journal._core.effects.evidence import is_negative_answer
-from journal._core.effects.protocol import EffectCall, running_owner
+from journal._core.effects.ledger import State
+from journal._core.effects.protocol import running_owner
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.limits.permits import Delayed
 from journal._core.jobs.running.blocking import block_delayed
@@ -28,8 +30,6 @@ from journal._support import marks
 
 _LOOKUP_OVERDUE_SECONDS: Final = 30
 """A lookup has no `run_timeout`. Its answer is ignored after this time, so it need not keep a slot either."""
-
-State = Row[EffectEntry]
 
 
 class EffectInJob(CallInJob[EffectCall], AppCall):
@@ -246,7 +246,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             yield from self._report_failure(**self.budget.after_failure(failed_lookups=1))
         if self.budget.allows_lookup() and not self._is_last_lookup():
             raise back_off(execution, self.spec.retry, self.budget.current().failed_lookups, error, effect=key)
-        if self.spec.on_exhausted == "park" or self.call.restore is not None:
+        if self.spec.on_exhausted == "park" or self.restore is not None:
             raise execution.park("retries-exhausted", error, effect=key)
         self.call = replace(self.call, intent=replace(self.call.intent, reconcile=None))  # It becomes uncertain.
 

@@ -10,8 +10,8 @@ from typing import Any, Final, TypeVar
 
 from journal import errors
 from journal._codec.keys import encode_key
+from journal._core.effects.calls import EffectCall
 from journal._core.effects.ledger import is_open, read_effect
-from journal._core.effects.protocol import EffectCall
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.changes import resuming
 from journal._core.jobs.limits import permits

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from journal import errors
 from journal._codec.keys import encode_key
+from journal._core.effects import protocol
+from journal._core.effects.calls import EffectCall, Progress, Refusal
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
-from journal._core.effects.protocol import EffectCall
 from journal._core.effects.steps import StepCall
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import CallSpec
@@ -101,13 +102,15 @@ class AppCall(Call[EffectCall], ABC):
 
     Attributes:
         failure: The exception of the last attempt or lookup, until it is reported.
+        restore: As in `Progress`.
     """
 
     wait_seconds: float | None = 0
     may_repeat = True
     failure: Failure | None = None
+    restore: RestoredRow | None = None
 
-    def classify(self, error: Exception) -> str | None:
+    def classify(self, error: Exception) -> Refusal | None:
         """Return the reason under which an exception from the function is recorded, if it was declared."""
         self.failure = Failure(error)
         if isinstance(error, RunTimeoutError) or is_nested(error):
@@ -158,7 +161,7 @@ class AppCall(Call[EffectCall], ABC):
             raise
 
     def note_restore(self, root: int, state: Row[EffectEntry] | None, checked_restore: int = 0) -> Steps[None]:
-        """Set `call.restore` if a restore may have lost an attempt by a job with this `root`.
+        """Set `restore` if a restore may have lost an attempt by a job with this `root`.
 
         An open effect needs no extra lookup. `checked_restore` is as in `CallRecord`.
         """
@@ -168,16 +171,16 @@ class AppCall(Call[EffectCall], ABC):
         if mark is None or mark.at == checked_restore:
             return
         if may_have_lost(mark, root) and (state is None or state.position <= mark.head):
-            self.call.restore = mark
+            self.restore = mark
 
     def rule_out(self, restore: RestoredRow) -> Steps[None]:
         """Do not repeat the lookup if a limit delays the attempt. It would take the attempt's place each time."""
-        self.call.restore = None
+        self.restore = None
         yield from ()  # Only a job has a record to write.
 
-    def settle(self, hint: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
+    def settle(self, last_seen: Row[EffectEntry] | None) -> Steps[Row[EffectEntry]]:
         """Run the effect protocol once."""
-        return replace(self.call, supervisor=self, hint=hint).settle()
+        return protocol.settle(Progress(self.call, last_seen, self.restore, self))
 
     def value(self, state: Row[EffectEntry]) -> Any:
         """Return the function's result from an accepted state."""

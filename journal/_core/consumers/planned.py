@@ -1,0 +1,90 @@
+"""Connects one effect of the walker to the effect protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import methodcaller
+from typing import Final, Self
+
+import msgspec
+
+from journal import errors
+from journal._core import requests, tombstones
+from journal._core.effects import endings, ledger, protocol
+from journal._core.effects.calls import EffectCall, Progress
+from journal._format import records
+from recovery import Intent
+from recovery.intents import StopReason
+from recovery.source import Status, Unsettled
+
+_STOP_REASONS: Final[dict[type, StopReason]] = {
+    errors.EffectFailedError: "failed",
+    errors.EffectUnresolvedError: "unresolved",
+    errors.EffectInFlightError: "in_flight",
+    errors.EffectConflictError: "conflict",
+    errors.CorruptRecordError: "corrupt",
+}
+
+
+class PlannedEffect(msgspec.Struct):
+    """The journal's implementation of `recovery.source.Effect`, which documents the methods."""
+
+    intent: Intent
+    encoded_key: bytes
+    progress: Progress
+    is_accepted: bool = False
+
+    def repeats(self, first: Self) -> bool:
+        call, first_call = self.progress.call, first.progress.call
+        return call.guarantee is first_call.guarantee and call.request in (None, first_call.request)
+
+    def read_status(self) -> requests.Steps[Status | Unsettled]:
+        call = self.progress.call
+        try:
+            state = self.progress.last_seen = yield call.read_state()
+            record = ledger.record_of(state)
+        except errors.EffectPrunedError:
+            return Status("reused") if (yield from _matches_tombstone(call)) else Unsettled()
+        except errors.CorruptRecordError:
+            return Unsettled()
+        if record is None:
+            return Unsettled(is_new=True)
+        if state.record.phase not in ledger.SETTLED or call.mismatch(state.record):
+            return Unsettled(record)
+        return Status("reused") if state.record.phase is records.ACCEPTED else _uncertain(call, state)
+
+    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> requests.Steps[Status]:
+        progress, call = self.progress, self.progress.call
+        progress.following = following.progress if following else None
+        progress.check_halted = check_halted
+        try:
+            state = yield from protocol.settle(progress)
+            progress.following = None
+            return _uncertain(call, state) if state.record.phase is records.UNCERTAIN else Status(progress.how)
+        except requests.CallbackError as wrapper:
+            return Status("failed", error=wrapper.error)
+        except errors.EffectPrunedError as error:
+            return Status("reused") if (yield from _matches_tombstone(call)) else Status("conflict", error=error)
+        except errors.JournalError as error:
+            if type(error) not in _STOP_REASONS:
+                raise
+            if isinstance(error.__cause__, errors.JournalUnavailableError):
+                raise error.__cause__ from None
+            return Status(_STOP_REASONS[type(error)], error=error)
+
+    def withdraw(self) -> requests.Steps[None]:
+        return endings.withdraw(self.progress)
+
+
+def _matches_tombstone(call: EffectCall) -> requests.Steps[bool]:
+    """Return whether the call's key belongs to a pruned effect that had the same guarantee as the call."""
+    _, tombstone, _ = yield requests.Read(methodcaller("get", ledger.row_keys(call.encoded_key)))
+    return tombstone is not None and tombstones.find(tombstone).guarantee is call.guarantee
+
+
+def _uncertain(call: EffectCall, state: ledger.State) -> Status:
+    record = ledger.record_of(state)
+    error = None
+    if call.guarantee is records.IDEMPOTENT:
+        error = errors.EffectUnresolvedError(call.key, "uncertain", record)
+    return Status("uncertain", record, error, is_acknowledged=state.record.via is records.VIA_RESOLVE)

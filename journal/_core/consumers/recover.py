@@ -1,0 +1,235 @@
+"""`Journal.recover`: connects the walker to the journal's operations and effects."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import partial
+from operator import methodcaller
+from typing import Final, get_args
+
+import msgspec
+
+from journal import _store, errors
+from journal._codec.keys import decode_key
+from journal._core import requests
+from journal._core.consumers.planned import PlannedEffect
+from journal._core.effects import ledger, protocol
+from journal._core.effects.calls import EffectCall, Progress, new_call
+from journal._core.log import outbox, reading
+from journal._core.log.hooks import Hooks
+from journal._core.log.restores import last_restore, may_have_lost
+from journal._core.log.streams import check_cursor
+from journal._core.validation import (
+    check_choice,
+    check_function,
+    check_int,
+    check_limit,
+    check_optional_stream,
+)
+from journal._format import records
+from journal.values import Committed, Cursor
+from recovery import Intent, Settled
+from recovery.source import OnOrphaned, Operation, Options
+from recovery.walker import ANSWERS, Walker
+
+_PROGRESS_SECONDS: Final = 0.1
+"""The shortest time between two calls of `progress`."""
+
+_Operation = Operation[Committed, PlannedEffect]
+
+
+def recover(
+    ctx: requests.Context, hooks: Hooks, from_cursor: int, options: Options[Committed]
+) -> requests.Steps[Settled]:
+    """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
+    check_int(from_cursor, "from_cursor")
+    options = check_options(options, is_async=ctx.is_async)
+    yield from outbox.drain(ctx, hooks)
+    source = JournalSource(ctx, options)
+    cursor = yield from source.seek(hooks, from_cursor)
+    settled = yield from Walker(source, cursor, options).walk()
+    yield _log_line(settled)
+    return settled
+
+
+def check_options(options: Options[Committed], *, is_async: bool) -> Options[Committed]:
+    """Return valid options, or raise `TypeError` or `ValueError`."""
+    check_int(options.concurrency, "concurrency", 1)
+    stream = check_optional_stream(options.stream)
+    check_function(options.intents, "intents", ("committed",), is_async, may_yield=True)
+    for name, answers in ANSWERS.items():
+        policy = getattr(options, name)
+        if not isinstance(policy, str):
+            check_function(policy, name, ("intent", "record"), is_async)
+        elif policy not in answers:
+            raise ValueError(f"{name} must be one of {', '.join(answers)} or a function, not {policy!r}")
+    check_choice(options.on_orphaned, "on_orphaned", *get_args(OnOrphaned))
+    if options.progress is not None:
+        check_function(options.progress, "progress", ("cursor", "head"), is_async)
+    check_limit(options.limit)
+    return msgspec.structs.replace(options, stream=stream)
+
+
+def _log_line(settled: Settled) -> requests.Log:
+    fields = {"cursor": int(settled), **vars(settled)}
+    if stop := fields.pop("stopped"):
+        fields |= {name: getattr(stop, name) for name in ("position", "stream", "op_id", "key", "reason")}
+        return requests.Log("warning", "recovery_stopped", fields)
+    return requests.Log("info", "recovery_settled", fields)
+
+
+class JournalSource:
+    """The journal's implementation of `recovery.source.Source`, which documents the methods other than `seek`."""
+
+    def __init__(self, ctx: requests.Context, options: Options[Committed]) -> None:
+        self._ctx = ctx
+        self._options = options
+        self._finds_orphans = options.on_orphaned == "stop"
+        self._pages: Iterator[list[Committed]] = iter(())
+        self._head = 0
+        self._restore: records.RestoredRow | None = None
+        self._reported_at = -math.inf
+        self._read_error: Exception | None = None
+        self._unfinished: dict[object, list[bytes]] | None = None
+        self._passed: set[bytes] = set()
+
+    def seek(self, hooks: Hooks, from_cursor: int) -> requests.Steps[int]:
+        """Choose the operations to walk, up to the present end of the log. Return the cursor before the first."""
+        cursor = int(from_cursor)
+        stream, limit = self._options.stream, self._options.limit
+        self._head = yield requests.Read(reading.head)  # This comes first, because it may reveal a failover.
+        mark = self._restore = yield from last_restore(self._ctx)
+        # If a cursor is from before the restore, other operations have taken its positions after the end of the backup.
+        if mark is not None and cursor > mark.head:
+            if not mark.confirmed_at:
+                cursor = mark.head
+                limit = None  # With a limit, no call would get any further.
+            elif not isinstance(from_cursor, Cursor | Settled):  # A plain integer may be from any copy.
+                raise errors.InvalidCursorError(cursor, int(self._head), mark.head)
+        self._pages = reading.operation_pages(self._ctx.store, hooks.schema, stream, cursor, limit)
+        yield requests.Read(partial(check_cursor, stream=stream, cursor=cursor, head=self._head))
+        return cursor
+
+    def read_page(self) -> requests.Steps[list[Committed]]:
+        if self._read_error is not None:
+            raise self._read_error
+        try:
+            page: list[Committed] = yield requests.Read(lambda _: next(self._pages, []), is_long=True)
+        except Exception as error:
+            self._read_error = error
+            raise
+        if page and page[-1].position >= self._head:  # Later operations are for the next recovery.
+            self._pages = iter(())
+            return [committed for committed in page if committed.position <= self._head]
+        return page
+
+    def prepare(self, intent: Intent, position: int) -> PlannedEffect:
+        is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
+        call = new_call(self._ctx, intent, records.IDEMPOTENT if is_repeatable else records.AT_MOST_ONCE, position)
+        progress = Progress(call)
+        mark = self._restore
+        if mark and intent.reconcile is not None and may_have_lost(mark, position):
+            progress.restore = mark
+        return PlannedEffect(intent, call.encoded_key, progress)
+
+    def prefetch(self, operations: list[_Operation]) -> requests.Steps[None]:
+        if self._unfinished is None:
+            self._unfinished = yield requests.Read(self._read_unfinished, is_long=True)
+        for operation in operations:
+            committed = operation.committed
+            identity = (committed.stream, committed.epoch, committed.op_id)
+            operation.unfinished = self._unfinished.get(committed.position, []) + self._unfinished.get(identity, [])
+
+        effects = [effect for operation in operations for effect in operation.effects]
+        if not effects:
+            return
+        with contextlib.suppress(errors.CorruptRecordError):  # The affected effect raises it again in its turn.
+            keys = [effect.progress.call.row_key for effect in effects]
+            rows = yield requests.Read(methodcaller("get", keys), is_long=True)
+            for effect, row in zip(effects, rows, strict=True):
+                if row and row.record.phase is records.ACCEPTED and not effect.progress.call.mismatch(row.record):
+                    effect.is_accepted = True
+                else:
+                    effect.progress.last_seen = row
+
+    def _read_unfinished(self, reader: _store.Reader) -> dict[object, list[bytes]]:
+        """Return the encoded keys of the effects that `on_unresolved` passed or that may be orphaned, by operation.
+
+        An operation appears under its position, under `(stream, epoch, op_id)`, or under both.
+        """
+        keys: dict[object, list[bytes]] = defaultdict(list)
+        for row in _store.scan_all(reader, _store.PASSED):
+            if row.problem is None:
+                keys[int.from_bytes(row.key[1:9])].append(row.value)
+                self._passed.add(row.key)
+        for row in ledger.scan_phases(reader, records.INTENT, records.FAILED) if self._finds_orphans else ():
+            if row.problem is None and ledger.may_have_happened(row.record):
+                for link in (row.record.operation, decode_key(row.record.key)[:3]):
+                    keys[link].append(row.record.key)
+        return keys
+
+    def find_orphan(self, operation: _Operation) -> requests.Steps[errors.Key | None]:
+        if not operation.unfinished:
+            return None
+        for key in sorted({*operation.unfinished} - {effect.encoded_key for effect in operation.effects}):
+            with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
+                state = yield requests.Read(partial(ledger.read_state, encoded_key=key))
+                is_open = ledger.phase_of(state) in ("intent", "failed") and ledger.may_have_happened(state.record)
+                if is_open and (yield from protocol.running_owner(self._ctx, state)) is None:
+                    return decode_key(key)
+        return None
+
+    def mark_passed(self, effect: PlannedEffect) -> requests.Steps[None]:
+        call = effect.progress.call
+        mark = _passed_key(call.operation, call.encoded_key)
+        now = self._ctx.now()
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            write = _store.Write()
+            with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
+                state = ledger.read_state(reader, call.encoded_key)
+                if ledger.phase_of(state) == "none":
+                    write = ledger.advance(state, [_passed_event(call, state, now)])
+            if mark not in self._passed:
+                write.rows = [*write.rows, (mark, call.encoded_key)]
+            return write
+
+        yield _store.Decision(decide)
+
+    def unmark_passed(self, operation: _Operation) -> requests.Steps[None]:
+        # If consumers share the stream, the other keys were passed by another consumer.
+        keys = operation.unfinished if self._finds_orphans else [one.encoded_key for one in operation.effects]
+        if marks := self._passed.intersection(_passed_key(operation.committed.position, key) for key in keys):
+            yield _store.Write(rows=[(mark, None) for mark in marks], space_class=_store.SpaceClass.CLEANUP)
+
+    def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
+        now = self._ctx.monotonic()
+        is_due = is_last or now - self._reported_at >= _PROGRESS_SECONDS
+        if is_due and self._options.progress is not None:
+            self._reported_at = now
+            head = yield requests.Read(reading.head)
+            yield requests.Callback(self._options.progress, (Cursor(cursor), head))
+
+
+def _passed_key(position: int, encoded_key: bytes) -> bytes:
+    return _store.PASSED + _store.pack_u64(position) + _store.shorten(encoded_key)
+
+
+def _passed_event(call: EffectCall, state: ledger.State | None, now: int) -> records.EffectEntry:
+    """Build the `FAILED` event for a passed effect that was never started."""
+    return records.EffectEntry(
+        phase=records.FAILED,
+        key=call.encoded_key,
+        at=now,
+        previous=state.position if state else 0,
+        first_at=now,
+        attempts=0,
+        guarantee=call.guarantee,
+        owner=0,
+        request=call.request,
+        operation=call.operation,
+        reason="passed",
+    )

@@ -1,0 +1,241 @@
+"""The data of the effect protocol: a call's validated arguments, and its progress."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Literal, Protocol
+
+import msgspec
+
+from journal._codec.keys import encode_key
+from journal._codec.payloads import TypeCodec, TypeMismatchError
+from journal._core.effects import ledger
+from journal._core.effects.ledger import State, record_of
+from journal._core.requests import (
+    Context,
+    Lease,
+    Read,
+    Reconcile,
+    Steps,
+)
+from journal._core.validation import check_function, nanoseconds
+from journal._format.records import (
+    AT_MOST_ONCE,
+    CLEARED,
+    IDEMPOTENT,
+    UNCERTAIN,
+    VIA_RESOLVE,
+    VIA_RUN,
+    EffectEntry,
+    Guarantee,
+    RestoredRow,
+)
+from journal._store import (
+    EFFECTS,
+    NAME_BYTES_MAX,
+    Conflict,
+    Receipt,
+    Write,
+    shorten,
+)
+from journal._support.sizes import PROOF_BYTES_MAX, VALUE_BYTES_MAX
+from journal.errors import (
+    CorruptRecordError,
+    EffectPrunedError,
+    EffectUnresolvedError,
+    Key,
+    UnresolvedReason,
+    describe_key,
+)
+from journal.values import Accepted, EffectRecord, Uncertain
+from recovery import Intent
+from recovery.retry import to_seconds
+
+Refusal = Literal["permanent", "not-performed"]
+RetryFailed = bool | Callable[[EffectRecord], object]
+
+
+class EffectCall(msgspec.Struct):
+    """The validated arguments of one call of an effect. `new_call` creates it.
+
+    Attributes:
+        request: The fingerprint of the request.
+        operation: The position of the operation that caused the effect, or 0.
+        has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
+        function: The function of an `App`'s effect, which `intent.run` calls.
+    """
+
+    ctx: Context
+    intent: Intent
+    key: Key
+    encoded_key: bytes
+    row_key: bytes
+    guarantee: Guarantee
+    request: bytes | None
+    returns: TypeCodec
+    operation: int
+    retry_failed: RetryFailed = True
+    has_large_result: bool = False
+    function: Callable[..., object] | None = None
+
+    def mismatch(self, entry: EffectEntry) -> str | None:
+        """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""
+        if entry.phase is CLEARED:
+            return None
+        if entry.guarantee is not self.guarantee:
+            return (
+                f"it was started as {entry.guarantee.label} and this call is {self.guarantee.label}; call it as before "
+                "(to add reconcile to an idempotent effect, keep it idempotent and set idempotency_window)"
+            )
+        if self.request is not None and entry.request not in (None, self.request):
+            return (
+                "it was started with a different request; use another key only if this is meant to be a second effect"
+            )
+        return None
+
+    def result(self, state: State) -> Any:
+        """Return a settled state as the result of `effect` or `run_effect`."""
+        entry = state.record
+        if entry.phase is UNCERTAIN:
+            if self.guarantee is IDEMPOTENT:
+                raise EffectUnresolvedError(self.key, "uncertain", record_of(state))
+            return Uncertain()
+        if not entry.proof:  # It was erased.
+            raise EffectPrunedError(self.key, state.position)
+        try:
+            value = self.returns.load(entry.proof)
+        except (TypeMismatchError, msgspec.DecodeError) as error:
+            is_resolved = self.function is not None and entry.via is VIA_RESOLVE
+            raise unreadable_result(self.key, self.returns, state.position, error, is_resolved=is_resolved) from error
+        return value if self.guarantee is IDEMPOTENT else Accepted(value, (entry.via or VIA_RUN).label)
+
+    def read_state(self) -> Read:
+        """Return the request that reads the current state."""
+        return Read(partial(ledger.read_state, encoded_key=self.encoded_key))
+
+    def encode_result(self, value: Any) -> bytes:
+        """Return a result as JSON. Raise `ValueRejectedError` if it cannot be stored."""
+        is_proof = self.guarantee is AT_MOST_ONCE and not self.has_large_result
+        return self.returns.dump(value, PROOF_BYTES_MAX if is_proof else VALUE_BYTES_MAX)[0]
+
+    def grace(self) -> int:
+        """Return the `grace` that a new intent gets, in nanoseconds."""
+        grace = self.ctx.grace if self.intent.grace is None else self.intent.grace
+        return nanoseconds(grace) if grace else 0
+
+    def is_repeatable(self, entry: EffectEntry) -> bool:
+        """Return whether the provider would ignore a duplicate of the attempts up to `entry`, and none has succeeded."""
+        if self.guarantee is AT_MOST_ONCE or ledger.has_succeeded(entry):
+            return False
+        window = self.intent.idempotency_window
+        return window is None or self.ctx.now() < entry.first_at + nanoseconds(window)
+
+
+class Progress(msgspec.Struct):
+    """How far `protocol.settle` has got with a call. The caller sets the fields up to `check_halted`.
+
+    Attributes:
+        last_seen: The effect's state as it was read last, which may be out of date. With `None`, the key is assumed new.
+        restore: The restore that may have lost an attempt, until a lookup has ruled that out. A negative answer does so
+            only after the restore's confirmation and the grace period.
+        following: The call that runs next. Its intent may be committed together with this call's successful outcome.
+        check_halted: Called with `call.operation` before anything starts. It raises to end the call.
+        lease: The in-process lock on the key, from its acquisition until `settle` or `withdraw` takes charge of it.
+        incarnation: The ID of the restore that this call last saw. A later restore makes its intent conflict.
+        open_intent: This call's intent, from just before its commit until its outcome or release.
+        started: This call's intent, once it is durable.
+        deadline: The end of that intent's `run_timeout`, by `Context.monotonic`.
+        has_called: Whether `run` or `reconcile` was called. If so, calls that wait for the key get this call's error.
+        release_reason: The reason to record if an interrupt ends the call while its intent is open.
+    """
+
+    call: EffectCall
+    last_seen: State | None = None
+    restore: RestoredRow | None = None
+    supervisor: Supervisor | None = None
+    following: Progress | None = None
+    check_halted: Callable[[int], None] | None = None
+
+    lease: Lease | None = None
+    incarnation: str = ""
+    open_intent: EffectEntry | None = None
+    started: State | None = None
+    deadline: float | None = None
+    has_called: bool = False
+    release_reason: UnresolvedReason = "run-failed"
+    how: Literal["ran", "reconciled", "reused"] = "reused"
+
+
+class Supervisor(Protocol):
+    """Callbacks with which `App` commits an effect's intent and outcome, calls its lookup and classifies exceptions."""
+
+    wait_seconds: float | None
+    """How long to wait for another process that runs the effect. `None` means `wait_timeout`."""
+
+    may_repeat: bool
+    """False if even an idempotent effect has to be looked up now instead of repeated."""
+
+    def look_up(self, request: Reconcile) -> Steps[Any]:
+        """Yield `request` and return its answer, or raise `Suspended` if the answer must not be used."""
+
+    def rule_out(self, restore: RestoredRow) -> Steps[None]:
+        """Note that a lookup has found no attempt that `restore` has lost."""
+
+    def commit_intent(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit a write whose last record is an intent, or raise `Suspended` if the effect must not run."""
+
+    def confirm_start(self) -> Steps[None]:
+        """Raise `Suspended` if the effect must not run although its intent was committed."""
+
+    def commit_success(self, write: Write) -> Steps[Receipt | Conflict]:
+        """Commit the outcome of a successful run."""
+
+    def classify(self, error: Exception) -> Refusal | None:
+        """Return the kind of refusal if an exception from `run` proves that nothing happened."""
+
+
+def new_call(
+    ctx: Context, intent: Intent, guarantee: Guarantee, operation: int = 0, retry_failed: RetryFailed = True
+) -> EffectCall:
+    """Validate an effect's arguments and take the fingerprint of its request."""
+    key, request, returns, timeout = intent.key, intent.request, intent.returns, intent.reconcile_timeout
+    encoded_key = encode_key(key)
+    check_function(intent.run, "run", (), ctx.is_async)
+    if intent.reconcile is not None:
+        check_function(intent.reconcile, "reconcile", ("signal",), ctx.is_async)
+    if type(timeout) is not float or not 0 < timeout < math.inf:
+        to_seconds(timeout, "reconcile_timeout", allow_zero=False)
+    if intent.grace is not None:
+        to_seconds(intent.grace, "grace")
+    if intent.run_timeout is not None:
+        to_seconds(intent.run_timeout, "run_timeout", allow_zero=False)
+    if intent.idempotency_window is not None:
+        to_seconds(intent.idempotency_window, "idempotency_window", allow_zero=False)
+    if type(retry_failed) is not bool:
+        check_function(retry_failed, "retry_failed", ("record",), ctx.is_async)
+    return EffectCall(
+        ctx,
+        intent,
+        key,
+        encoded_key,
+        EFFECTS + (encoded_key if len(encoded_key) <= NAME_BYTES_MAX else shorten(encoded_key)),
+        guarantee,
+        None if request is None else ctx.codec.fingerprint(request),
+        ctx.codec.json if returns is None else ctx.codec.of(returns, "returns"),
+        operation,
+        retry_failed,
+    )
+
+
+def unreadable_result(
+    key: Key, returns: TypeCodec, position: int, error: Exception, *, is_resolved: bool = False
+) -> Exception:
+    """Return the error for a recorded result that does not decode. `is_resolved` means that an operator gave it."""
+    if not isinstance(error, TypeMismatchError):
+        return CorruptRecordError(position, "its value is not valid JSON", key)
+    fix = "set the return annotation or returns= to a union of the old and the new type"
+    if is_resolved:
+        fix = f"resolve it again with a value of that type, or {fix}"
+    return TypeError(f"the recorded result of {describe_key(key)} cannot be read as {returns.type!r}: {error}; {fix}")

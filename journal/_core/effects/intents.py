@@ -1,0 +1,126 @@
+"""Records an effect's intent, which must be durable before the effect runs."""
+
+from __future__ import annotations
+
+from journal._core.effects import endings, ledger
+from journal._core.effects.calls import EffectCall, Progress
+from journal._core.effects.ledger import State, advance
+from journal._core.requests import (
+    Acquire,
+    Steps,
+    Suspended,
+)
+from journal._core.validation import nanoseconds
+from journal._format.records import (
+    CLEARED,
+    FAILED,
+    INTENT,
+    EffectEntry,
+)
+from journal._store import (
+    Conflict,
+    Receipt,
+    Row,
+    Write,
+)
+from journal.errors import (
+    CorruptRecordError,
+    JournalError,
+    JournalFullError,
+    JournalUnavailableError,
+)
+
+
+def new_event(progress: Progress, state: State | None) -> EffectEntry:
+    """Build the intent that follows `state`, and start its `run_timeout`."""
+    call = progress.call
+    ctx = call.ctx
+    now = ctx.now()
+    not_after = 0
+    if timeout := call.intent.run_timeout or ctx.run_timeout:
+        progress.deadline = ctx.monotonic() + nanoseconds(timeout) / 1e9
+        not_after = now + nanoseconds(timeout)
+    first = EffectEntry(
+        phase=INTENT,
+        key=call.encoded_key,
+        at=now,
+        previous=0,
+        first_at=now,
+        attempts=1,
+        guarantee=call.guarantee,
+        owner=ctx.store.owner,
+        request=call.request,
+        operation=call.operation,
+        grace=call.grace(),
+        not_after=not_after,
+    )
+    if state is None:
+        return first
+    return ledger.restart(state.record, state.position, first, nanoseconds(call.intent.idempotency_window or 0))
+
+
+def record(progress: Progress, state: State | None, entries: list[EffectEntry]) -> Steps[Receipt | Conflict]:
+    """Commit `entries`, the last of which is an intent. Set `progress.started`, unless `state` is out of date."""
+    supervisor = progress.supervisor
+    progress.open_intent = entries[-1]
+    write = advance(state, entries)
+    write.incarnation = progress.incarnation
+    result: Receipt | Conflict
+    if supervisor is None:
+        result = yield write
+    else:
+        result = yield from supervisor.commit_intent(write)
+    progress.started = ledger.state_after(result)
+    if progress.started is None:
+        progress.open_intent = None
+    elif supervisor is not None:
+        try:
+            yield from supervisor.confirm_start()
+        except (Suspended, JournalError):
+            yield from endings.end_intent(progress, FAILED, "not-started", None)
+            raise
+    return result
+
+
+def record_with(progress: Progress, outcome: Write) -> Steps[Receipt | None]:
+    """Try to commit a call's intent together with `outcome`, the write that ends the previous effect.
+
+    This saves `recover` one of the two commits of each effect. Return `None` if nothing was written. The caller must
+    then commit `outcome` alone.
+    """
+    call, state = progress.call, progress.last_seen
+    may_have_run = call.ctx.store.is_restored or progress.restore is not None
+    if may_have_run or call.ctx.unsent or (state is not None and not _can_restart(call, state.record)):
+        return None
+    try:
+        progress.lease = lease = yield Acquire(call.row_key, call.key, call.guarantee, call.request, False)
+    except JournalError:
+        return None
+    if lease is None:
+        return None
+    entry = progress.open_intent = new_event(progress, state)
+    write = advance(state, (entry,))
+    write.guards.update(outcome.guards)
+    write.records = (outcome.records[0], entry)
+    write.rows = (*outcome.rows, *write.rows)
+    try:
+        result = yield write
+    except (JournalFullError, CorruptRecordError):
+        result = None
+    except JournalUnavailableError as error:
+        endings.withdraw_later(progress, error)
+        progress.lease = None
+        lease.release()
+        raise
+    if not isinstance(result, Receipt):
+        progress.lease = progress.open_intent = None
+        lease.release()
+        return None
+    progress.started = Row(b"", result.position + 1, entry)
+    return result
+
+
+def _can_restart(call: EffectCall, entry: EffectEntry) -> bool:
+    if entry.phase is not FAILED or call.mismatch(entry) or ledger.is_permanent(entry):
+        return entry.phase is CLEARED
+    return not entry.may_have_happened or call.is_repeatable(entry)

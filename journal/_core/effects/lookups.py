@@ -1,0 +1,228 @@
+"""Asks the provider whether an effect happened, if an attempt has ended without an outcome.
+
+A lookup is a *probe* if the journal has no record of that attempt, but a restore may have lost one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sized
+from numbers import Number
+from typing import Any
+
+import msgspec
+
+from journal._codec.payloads import ValueRejectedError
+from journal._core.effects import intents, ledger
+from journal._core.effects.calls import Progress
+from journal._core.effects.evidence import is_negative_answer
+from journal._core.effects.ledger import OUTCOME, State, advance, follow, record_of
+from journal._core.requests import (
+    DeadlineError,
+    Log,
+    Read,
+    Reconcile,
+    Steps,
+)
+from journal._core.validation import describe_mistake
+from journal._format.records import (
+    ACCEPTED,
+    FAILED,
+    INTENT,
+    PRECEDING,
+    RELEASED,
+    UNCERTAIN,
+    VIA_RECONCILE,
+    EffectEntry,
+)
+from journal._store import (
+    OwnerStatus,
+    Row,
+    read_restored,
+)
+from journal._support.redaction import error_text
+from journal.errors import (
+    EffectUnresolvedError,
+    JournalError,
+    UnresolvedReason,
+)
+from journal.values import Found
+from recovery import NEGATIVE_ANSWERS
+from recovery.decisions import Knowledge
+from recovery.retry import to_seconds
+
+
+class _Lookup(msgspec.Struct, frozen=True):
+    """One lookup.
+
+    Attributes:
+        state: The effect's recorded state.
+        attempt: The attempt in question. For a probe, it is a new intent, which is only recorded together with a proof.
+        owner: The attempt's owner if that is silent, and so may still send the request.
+    """
+
+    progress: Progress
+    state: State | None
+    attempt: State
+    owner: OwnerStatus | None
+    asked_at: int
+    is_probe: bool
+
+
+def look_up(
+    progress: Progress, state: State | None, owner: OwnerStatus | None, *, is_probe: bool
+) -> Steps[State | None]:
+    """Call the effect's `reconcile`, record the answer, and return the new state if that settles the effect.
+
+    Return `None` if a new attempt has started, or the caller must read the state again.
+    """
+    call = progress.call
+    attempt = state
+    if is_probe or attempt is None:
+        attempt = Row(b"", PRECEDING, intents.new_event(progress, state))
+    lookup = _Lookup(progress, state, attempt, owner, call.ctx.now(), is_probe)
+    if call.intent.reconcile is None:
+        return (yield from _not_found(lookup, None))
+    if not is_probe and attempt.record.phase is INTENT and attempt.record.grace and owner is None:
+        # The time of the crash is unknown, so the grace period starts with this event.
+        yield advance(state, [follow(attempt, RELEASED, lookup.asked_at, reason="owner-dead")], OUTCOME)
+        return None
+
+    progress.has_called = True
+    request = Reconcile(
+        call.intent.reconcile, attempt.record, to_seconds(call.intent.reconcile_timeout, "reconcile_timeout")
+    )
+    answer = denial = None
+    try:
+        if progress.supervisor is None:
+            answer = yield request
+        else:
+            answer = yield from progress.supervisor.look_up(request)
+        _check_answer(answer)
+    except DeadlineError as error:
+        return (yield from _stay_open(lookup, "reconcile-timeout", error))
+    except Exception as error:  # noqa: BLE001 - chained
+        if not is_negative_answer(error):
+            return (yield from _stay_open(lookup, "reconcile-failed", error))
+        denial = error
+    if answer is None:
+        return (yield from _not_found(lookup, denial))
+    return (yield from _found(lookup, answer))
+
+
+def _found(lookup: _Lookup, answer: Any) -> Steps[State | None]:
+    call = lookup.progress.call
+    value = answer.proof if isinstance(answer, Found) else answer
+    try:
+        outcome = follow(lookup.attempt, ACCEPTED, call.ctx.now(), VIA_RECONCILE, proof=call.encode_result(value))
+    except ValueRejectedError as error:
+        advice = describe_mistake("reconcile", value) or f"the result of reconcile cannot be stored: {error}"
+        return (yield from _stay_open(lookup, "proof-rejected", error, advice=advice))
+    return (yield from _record(lookup, outcome))
+
+
+def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]:
+    """Act on `recovery.NEGATIVE_ANSWERS`. `denial` is the lookup's `NotPerformed`, or `None` if it cannot tell."""
+    progress, attempt = lookup.progress, lookup.attempt
+    ctx, supervisor = progress.call.ctx, progress.supervisor
+    was_asked = progress.call.intent.reconcile is not None
+    if was_asked and lookup.asked_at < (due_at := (yield from _quiet_after_restore(lookup))):
+        return (yield from _stay_open(lookup, "too-early", denial, retry_at=due_at))
+    if lookup.is_probe and progress.restore is not None:
+        if supervisor is not None:
+            yield from supervisor.rule_out(progress.restore)
+        progress.restore = None
+        return None
+
+    quiet_at = _quiet_at(attempt.record, lookup.owner) if was_asked else 0
+    match NEGATIVE_ANSWERS[_knowledge(lookup, quiet_at)][denial is not None]:
+        case "run":
+            text = None if denial is None else error_text(denial, ctx.redact)
+            failed = follow(attempt, FAILED, ctx.now(), VIA_RECONCILE, reason="not-performed", error=text)
+            intent = intents.new_event(progress, Row(b"", PRECEDING, failed))
+            yield from intents.record(progress, lookup.state, [failed, intent])
+            return None
+        case "uncertain":
+            cause = attempt.record.error if supervisor else None  # A job never saw the exception, so keep it visible.
+            grace = attempt.record.grace if supervisor and not was_asked else 0  # Only a lookup waits for it to pass.
+            outcome = follow(attempt, UNCERTAIN, ctx.now(), VIA_RECONCILE, error=cause, grace=grace)
+            return (yield from _record(lookup, outcome))
+        case "too-early":
+            return (yield from _stay_open(lookup, "too-early", denial, retry_at=quiet_at))
+        case reason:
+            return (yield from _stay_open(lookup, reason, denial))
+
+
+def _record(lookup: _Lookup, outcome: EffectEntry) -> Steps[State | None]:
+    progress = lookup.progress
+    entries = [lookup.attempt.record, outcome] if lookup.is_probe else [outcome]
+    try:
+        settled = ledger.state_after((yield advance(lookup.state, entries, OUTCOME)))
+    except JournalError as error:
+        text = error_text(error, progress.call.ctx.redact)
+        record = record_of(progress.last_seen)
+        raise EffectUnresolvedError(progress.call.key, "outcome-unrecorded", record, text) from error
+    if settled is not None:
+        progress.how = "reconciled"
+    return settled
+
+
+def _stay_open(
+    lookup: _Lookup,
+    reason: UnresolvedReason,
+    cause: Exception | None,
+    *,
+    advice: str | None = None,
+    retry_at: int | None = None,
+) -> Steps[State | None]:
+    """Raise `EffectUnresolvedError` without recording anything. Return `None` if the state has changed meanwhile."""
+    call = lookup.progress.call
+    current = yield call.read_state()
+    position = lookup.state and lookup.state.position
+    if (current and current.position) != position:
+        return None
+    text = None if cause is None else error_text(cause, call.ctx.redact)
+    yield Log("warning", "effect_unresolved", {"key": call.key, "position": position, "reason": reason, "error": text})
+    raise EffectUnresolvedError(call.key, reason, record_of(current), text, advice, retry_at) from cause
+
+
+def _check_answer(answer: Any) -> None:
+    """Raise `TypeError` if the result of `reconcile` is a bool, zero or empty, and so ambiguous."""
+    is_number = isinstance(answer, Number)
+    is_empty = answer == 0 if is_number else isinstance(answer, Sized) and len(answer) == 0
+    if is_empty or answer is True:
+        raise TypeError(
+            f"reconcile returned {answer!r}, which is ambiguous; return None if the effect was not found, "
+            "or Found(value) to record this value as the result"
+        )
+
+
+def _quiet_at(entry: EffectEntry, owner: OwnerStatus | None) -> int | None:
+    """Return the time after which the last attempt's request can no longer arrive, or `None` if there is no such time."""
+    if owner is not None:  # A silent owner may still send it.
+        return entry.not_after + entry.grace if entry.not_after else None
+    if not entry.grace:
+        return 0
+    ended_at = min(entry.at, entry.not_after) if entry.reason == "owner-dead" and entry.not_after else entry.at
+    return ended_at + entry.grace
+
+
+def _quiet_after_restore(lookup: _Lookup) -> Steps[int]:
+    """Return the time until which the request of an attempt that a restore has lost may still arrive, or 0."""
+    if lookup.is_probe and lookup.progress.restore is None:  # The effect is held until the confirmation anyway.
+        return 0
+    grace = lookup.progress.call.grace()
+    if not grace:
+        return 0
+    mark = yield Read(read_restored)
+    return mark.at + grace if mark else 0
+
+
+def _knowledge(lookup: _Lookup, quiet_at: int | None) -> Knowledge:
+    """Return what is known about the attempt. `quiet_at` is the end of its grace period."""
+    if lookup.is_probe:
+        return "restored"
+    if ledger.has_succeeded(lookup.attempt.record):
+        return "succeeded"
+    if quiet_at is None:
+        return "owner-silent"
+    return "within-grace" if lookup.asked_at < quiet_at else "ended"

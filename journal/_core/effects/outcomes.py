@@ -1,0 +1,100 @@
+"""Records the outcome of a run. If that is unknown or cannot be recorded, `endings` takes over."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal._core.effects import endings, intents, ledger
+from journal._core.effects.calls import Progress
+from journal._core.effects.evidence import is_not_performed
+from journal._core.effects.ledger import OUTCOME, State, advance, follow
+from journal._core.requests import (
+    CallbackError,
+    Steps,
+)
+from journal._core.validation import describe_mistake, has_skipped_body
+from journal._format.records import (
+    ACCEPTED,
+    AT_MOST_ONCE,
+    FAILED,
+    VIA_RUN,
+)
+from journal._store import (
+    Conflict,
+    Receipt,
+    Row,
+)
+from journal._support.marks import mark_unsent
+from journal._support.redaction import error_text
+
+
+def record_success(progress: Progress, started: State, value: Any) -> Steps[State]:
+    """Commit the result that `run` has returned for the intent `started`, and return the accepted state."""
+    call = progress.call
+    try:
+        proof = call.encode_result(value)
+    except BaseException as error:
+        progress.release_reason = "proof-rejected"  # This prevents a repeat, even after an interrupt.
+        if not isinstance(error, Exception):
+            raise
+        return (yield from _reject_result(progress, started, value, error))
+
+    outcome = None
+    result: Receipt | Conflict | None = None
+    try:
+        outcome = ledger.accept(started, call.ctx.now(), proof)
+        write = advance(started, (outcome,), OUTCOME)
+        if progress.supervisor is not None:
+            result = yield from progress.supervisor.commit_success(write)
+        elif progress.following is not None:
+            result = yield from intents.record_with(progress.following, write)
+        if result is None:
+            result = yield write
+    except Exception as error:  # noqa: BLE001 - chained
+        return (yield from endings.after_failed_commit(progress, started, outcome, error))
+    progress.open_intent = None
+    if not isinstance(result, Receipt):
+        return (yield from endings.after_conflict(call, started, "outcome-unrecorded", None, ACCEPTED, proof))
+    progress.how = "ran"
+    return Row(b"", result.position, outcome)
+
+
+def record_failure(progress: Progress, started: State, error: Exception) -> Steps[State]:
+    """Record an exception from `run`, and raise. Return only if another process has settled the effect meanwhile."""
+    call = progress.call
+    refusal = progress.supervisor.classify(error) if progress.supervisor else None
+    did_nothing = refusal is not None or is_not_performed(error)
+    if not did_nothing and call.guarantee is AT_MOST_ONCE:
+        return (yield from endings.release(progress, started, "run-failed", error))
+
+    text = error_text(error, call.ctx.redact)
+    outcome = None
+    try:
+        outcome = follow(
+            started,
+            FAILED,
+            call.ctx.now(),
+            VIA_RUN,
+            reason=refusal or ("not-performed" if call.guarantee is AT_MOST_ONCE else "run-failed"),
+            error=text,
+            may_have_happened=started.record.may_have_happened or not did_nothing,
+        )
+        state = ledger.state_after((yield advance(started, [outcome], OUTCOME)))
+    except Exception as commit_error:  # noqa: BLE001 - chained
+        return (yield from endings.after_failed_commit(progress, started, outcome, commit_error))
+    progress.open_intent = None
+    if state is None:
+        own = FAILED if did_nothing else None
+        return (yield from endings.after_conflict(call, started, "outcome-unrecorded", error, own))
+    if refusal == "permanent" or (call.guarantee is AT_MOST_ONCE and refusal is None):
+        raise ledger.failed_error(call.key, state) from error
+    raise CallbackError(error)
+
+
+def _reject_result(progress: Progress, started: State, value: Any, error: Exception) -> Steps[State]:
+    if has_skipped_body(progress.call.function or progress.call.intent.run, value):
+        mistake = TypeError(describe_mistake("the effect's decorator", value))
+        return (yield from record_failure(progress, started, mark_unsent(mistake)))
+    advice = describe_mistake("run", value)
+    advice = advice and f"{advice}; then resolve it if it happened, or else clear it"
+    return (yield from endings.release(progress, started, "proof-rejected", error, advice))

@@ -1,0 +1,141 @@
+"""The inputs of the walker: the caller's options, and the interface to the stored operations and effects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Generic, Literal, Protocol, Self, TypeVar
+
+import msgspec
+
+from recovery.intents import Intent, Key, Outcome, StopReason
+from recovery.requests import Steps
+
+OnUnresolved = Literal["retry", "skip", "pass"]
+OnUncertain = Literal["stop", "accept"]
+OnOrphaned = Literal["stop", "ignore"]
+
+
+class Committed(Protocol):
+    """A stored operation, as `intents` receives it."""
+
+    @property
+    def position(self) -> int:
+        """Its place in the log."""
+
+    @property
+    def stream(self) -> str:
+        """The name of its stream."""
+
+    @property
+    def op_id(self) -> str:
+        """Its ID in the stream."""
+
+
+class Status(msgspec.Struct, frozen=True):
+    """How an effect has ended in this recovery.
+
+    Attributes:
+        record: The value to pass to the `on_uncertain` callback.
+        error: The exception that a direct call would raise.
+        is_acknowledged: Whether an operator has recorded the effect as uncertain, so that it stops nothing.
+    """
+
+    name: Literal["ran", "reused", "reconciled", "passed"] | StopReason
+    record: object = None
+    error: BaseException | None = None
+    is_acknowledged: bool = False
+
+
+class Unsettled(msgspec.Struct, frozen=True):
+    """An effect that is new or unfinished. `record` is the value to pass to the `on_unresolved` callback."""
+
+    record: object = None
+    is_new: bool = False
+
+
+class Effect(Protocol):
+    """An effect that `intents` has returned for an operation.
+
+    Attributes:
+        encoded_key: The key in a form that can be compared.
+        is_accepted: Whether `Source.prefetch` found that it has happened, so that it need not run.
+    """
+
+    intent: Intent
+    encoded_key: bytes
+    is_accepted: bool
+
+    def repeats(self, first: Self) -> bool:
+        """Return whether this is the same call as `first`, which has the same key."""
+
+    def read_status(self) -> Steps[Status | Unsettled]:
+        """Read from the journal whether the effect is settled. This does not ask the provider."""
+
+    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> Steps[Status]:
+        """Reuse, run or look up the effect. Raise only errors that are not specific to it.
+
+        The commit of a success may include the intent of `following`. Before anything starts, `check_halted` is called
+        with the operation's position.
+        """
+
+    def withdraw(self) -> Steps[None]:
+        """If its intent was committed in advance, record that the effect never ran."""
+
+
+C = TypeVar("C", bound=Committed)
+E = TypeVar("E", bound=Effect)
+
+
+class Options(msgspec.Struct, Generic[C], frozen=True, kw_only=True):
+    """The keyword arguments of `Journal.recover`, which documents them."""
+
+    intents: Callable[[C], object]
+    stream: str | None = None
+    on_unresolved: OnUnresolved | Callable[..., object] = "retry"
+    on_uncertain: OnUncertain | Callable[..., object] = "stop"
+    on_orphaned: OnOrphaned = "stop"
+    concurrency: int = 1
+    limit: int | None = None
+    progress: Callable[..., object] | None = None
+
+
+class Operation(msgspec.Struct, Generic[C, E]):
+    """An operation with its effects, and the progress of recovering them.
+
+    Attributes:
+        iterator: Yields the intents, unless `intents` returned a sequence.
+        unfinished: The encoded keys of its effects that were unfinished or passed when recovery started.
+        outcomes: For each effect that is done, the counter of `Settled` to increase.
+    """
+
+    committed: C
+    effects: list[E] = []
+    iterator: Iterator[object] | None = None
+    unfinished: Sequence[bytes] = ()
+    outcomes: list[Outcome] = []
+    is_settled: bool = False
+
+
+class Source(Protocol[C, E]):
+    """The operations after a cursor, and what is recorded about their effects."""
+
+    def read_page(self) -> Steps[list[C]]:
+        """Return the next operations, or `[]` at the end. If a read fails, all later calls raise the same error."""
+
+    def prepare(self, intent: Intent, position: int) -> E:
+        """Validate an intent of the operation at a position."""
+
+    def prefetch(self, operations: list[Operation[C, E]]) -> Steps[None]:
+        """Read the operations' effects together, and set `Operation.unfinished` and `Effect.is_accepted`."""
+
+    def find_orphan(self, operation: Operation[C, E]) -> Steps[Key | None]:
+        """Return the key of an orphaned effect: one that is unfinished and is not among the operation's effects."""
+
+    def mark_passed(self, effect: E) -> Steps[None]:
+        """Record that `on_unresolved` answered "pass" for an effect, so that its operation cannot be compacted."""
+
+    def unmark_passed(self, operation: Operation[C, E]) -> Steps[None]:
+        """Undo `mark_passed` for an operation whose effects have now settled."""
+
+    def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
+        """Pass the cursor to `Options.progress`."""

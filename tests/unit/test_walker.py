@@ -1,0 +1,100 @@
+"""The walker's rules, with a fake in place of the journal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple, Self, TypeVar
+
+from recovery import Intent, Settled
+from recovery.requests import Steps
+from recovery.source import Operation, Options, Status, Unsettled
+from recovery.walker import Walker
+
+T = TypeVar("T")
+
+
+def done(value: T) -> Steps[T]:
+    yield from ()
+    return value
+
+
+class Order(NamedTuple):
+    position: int
+    op_id: str
+    stream: str = "orders"
+
+
+@dataclass
+class FakeEffect:
+    """An effect that ends with the status that its function returns."""
+
+    intent: Intent
+    encoded_key: bytes
+    calls: list[str]
+    is_accepted: bool = False
+
+    def repeats(self, first: Self) -> bool:
+        return True
+
+    def read_status(self) -> Steps[Unsettled]:
+        return done(Unsettled(is_new=True))
+
+    def settle(self, following: Self | None, check_halted: Callable[[int], None]) -> Steps[Status]:
+        self.calls.append(f"settle {self.intent.key}, then {following and following.intent.key}")
+        return done(Status(self.intent.run()))
+
+    def withdraw(self) -> Steps[None]:
+        self.calls.append(f"withdraw {self.intent.key}")
+        return done(None)
+
+
+@dataclass
+class FakeSource:
+    pages: list[list[Order]]
+    calls: list[str] = field(default_factory=list)
+
+    def read_page(self) -> Steps[list[Order]]:
+        return done(self.pages.pop(0) if self.pages else [])
+
+    def prepare(self, intent: Intent, position: int) -> FakeEffect:
+        return FakeEffect(intent, str(intent.key).encode(), self.calls)
+
+    def prefetch(self, operations: list[Operation[Order, FakeEffect]]) -> Steps[None]:
+        return done(None)
+
+    def find_orphan(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
+        return done(None)
+
+    def mark_passed(self, effect: FakeEffect) -> Steps[None]:
+        return done(None)
+
+    def unmark_passed(self, operation: Operation[Order, FakeEffect]) -> Steps[None]:
+        return done(None)
+
+    def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
+        return done(None)
+
+
+def perform(steps: Steps[Settled]) -> Settled:
+    """Run a walk that requests only callbacks."""
+    try:
+        request = next(steps)
+        while True:
+            request = steps.send(request.function(*request.arguments))
+    except StopIteration as end:
+        settled: Settled = end.value
+        return settled
+
+
+def test_walk_announces_the_next_effect_across_pages_and_withdraws_it_after_a_failure() -> None:
+    source = FakeSource([[Order(3, "ann")], [Order(5, "bob"), Order(8, "cat")]])
+
+    def intents(order: Order) -> list[Intent]:
+        return [Intent(order.op_id, lambda: "failed" if order.op_id == "bob" else "ran")]
+
+    settled = perform(Walker(source, 0, Options(intents=intents)).walk())
+
+    assert source.calls == ["settle ann, then bob", "settle bob, then cat", "withdraw bob", "withdraw cat"]
+    assert settled.stopped is not None
+    assert (settled, settled.ran, settled.stopped.op_id, settled.stopped.reason) == (3, 1, "bob", "failed")
