@@ -35,6 +35,7 @@ OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
     "django 6",
+    "git history",
     "network file system",
     "pid namespaces",
     "root",

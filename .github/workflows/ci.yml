@@ -54,6 +54,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # The tests of the migration run the previous release.
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"

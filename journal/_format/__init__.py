@@ -1,4 +1,4 @@
-"""The stored format. A change to anything here needs a migration; see `journal._storage.conversion`.
+"""The stored format. `docs/internals/format.md` says which changes need a migration.
 
 records    the structs that stores persist
 tables     the tables, and the index rows that each record has

@@ -1,6 +1,6 @@
 """The structs that stores persist.
 
-A change to a record needs a conversion in `journal._storage.conversion`. A tag is never reused. Times are nanoseconds since
+Fields are only appended, as `docs/internals/format.md` describes. A tag is never reused. Times are nanoseconds since
 the epoch. The structs cannot be part of a reference cycle, so they are exempt from garbage collection.
 
 A record never contains its own position, because a server may assign it. `previous` is the position of the record that
@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 import msgspec
 
-FORMAT_VERSION: Final = 5
+FORMAT_VERSION: Final = 6
 
 
 PRECEDING: Final = -1

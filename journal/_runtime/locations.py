@@ -12,8 +12,8 @@ from typing import Any
 from journal._core.log import outbox
 from journal._runtime.handle import check_directory, checked_clock, import_postgres, is_postgres_url
 from journal._storage import transfer
-from journal._storage.lmdb import backup as lmdb_backup, migration as lmdb_migration
-from journal._storage.lmdb.endpoint import LmdbEndpoint, write_backup
+from journal._storage.lmdb import backup as lmdb_backup
+from journal._storage.lmdb.endpoint import LmdbEndpoint, migrate_directory, write_backup
 from journal._storage.lmdb.pages import verify_directory
 from journal.values import Cursor, Finding
 
@@ -29,7 +29,7 @@ def restore(
 
     Args:
         backup: A directory that `Journal.backup` wrote, or any journal that is not being written. It is not changed. If
-            version 0.3 wrote the directory, the new journal is migrated, which requires that all its jobs are finished.
+            version 0.4 wrote the directory, the new journal is migrated.
         path: A missing or empty directory whose parent exists, or the URL of a missing or empty PostgreSQL journal. For
             a URL, connect as the role that owns the schema, and leave space for a copy in the temporary directory.
         clock: A function that returns the time in nanoseconds since the Unix epoch. It sets the time at which the copy
@@ -97,11 +97,11 @@ def move(
         return Cursor(transfer.move(old, new, progress))
 
 
-def migrate(path: str | os.PathLike[str], progress: transfer.Progress = _hide_progress) -> int:
+def migrate(path: str | os.PathLike[str]) -> int:
     """Migrate a journal to the current format, and return the format that it had. For a new schema, that is 0."""
     if is_postgres_url(path):
-        return int(import_postgres("migration").migrate(path, progress))
-    return lmdb_migration.migrate(check_directory(path), progress)
+        return int(import_postgres("migration").migrate(path))
+    return migrate_directory(check_directory(path))
 
 
 def _endpoint(path: str | os.PathLike[str], *, readonly: bool = False) -> contextlib.closing[Any]:

@@ -33,5 +33,5 @@ MAP_BYTES_MAX: Final = 1 << 46
 WAIT_TIMEOUT_SECONDS: Final = 30.0
 RECONCILE_TIMEOUT_SECONDS: Final = 30.0
 
-OLDEST_FORMAT_VERSION: Final = 4
+OLDEST_FORMAT_VERSION: Final = 5
 """The format of the previous release, which is the only one that can be migrated."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Annotated
 
 import typer
@@ -11,7 +10,6 @@ from journal._format.records import FORMAT_VERSION
 from journal._runtime import locations
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal.cli import common
-from journal.cli.progress import progress
 
 
 def migrate(
@@ -27,14 +25,14 @@ def migrate(
 ) -> None:
     """Upgrade a journal to the current format, or create a PostgreSQL schema.
 
-    It upgrades only a journal of version 0.3. First finish or cancel all jobs, and stop every process that uses the
-    journal. Earlier versions cannot open it afterwards. If the command fails or is interrupted, run it again.
+    It upgrades only a journal of version 0.4, whose unfinished jobs then continue. First stop every process that uses
+    the journal. Version 0.4 cannot open it afterwards. If the command fails or is interrupted, run it again.
     """
     with common.handle_errors():
         if sql:
             _print_script(path, as_json=as_json)
             return
-        before = locations.migrate(path, partial(progress, hidden=as_json))
+        before = locations.migrate(path)
     if before == FORMAT_VERSION:
         result = "already has"
     elif before:

@@ -1,34 +1,97 @@
-"""Copies of the journals that version 0.3 wrote, as a pytest plugin."""
+"""Processes that run another version of the library, and the journals that version 0.4 writes, as a pytest plugin."""
 
-import shutil
-from collections.abc import Callable
+import contextlib
+import io
+import json
+import os
+import subprocess
+import sys
+import zipfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from journal._runtime.handle import import_postgres
-from tests.support.old_jobs import FINISHED, SCHEMA
-from tests.support.postgres import sql
+ROOT = Path(__file__).resolve().parents[2]
+PREVIOUS_RELEASE = "0c14cebe5182290bcd17e3885f51d76e46e96c34"
+"""The commit of version 0.4."""
+
+_MAIN = """
+import json, sys, journal
+for line in sys.stdin:
+    try:
+        exec(json.loads(line))
+    except Exception as error:
+        print(json.dumps(f"{type(error).__name__}: {error}"), flush=True)
+    else:
+        print("null", flush=True)
+"""
 
 
-def load_dump(url: str, source: Path = FINISHED) -> None:
-    """Create the PostgreSQL journal as if it had been written in place, by processes that have long been silent."""
-    schema = import_postgres("url").parse_url(url).schema
-    sql(url, (source / "dump.sql").read_text().replace(SCHEMA, schema))
-    sql(url, "UPDATE header SET (object_ids, system_id, timeline, silent_after) = (NULL, NULL, NULL, '0')")
+class OtherVersionError(Exception):
+    """An exception in the other process. The message starts with the name of its class."""
 
 
-@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
-def new_old_journal(request: pytest.FixtureRequest, tmp_path_factory: Any) -> Callable[..., str]:
-    """Return a function that returns the location of another copy of such a journal."""
+class OtherVersion:
+    """A process that imports `journal` from a directory, and runs the code that it is sent."""
 
-    def new(source: Path = FINISHED) -> str:
-        if request.param == "postgres":
-            load_dump(url := request.getfixturevalue("new_postgres_url")(), source)
-            return str(url)
-        directory: Path = tmp_path_factory.mktemp("old")
-        shutil.copy(source / "data.mdb", directory)
-        return str(directory)
+    def __init__(self, source: Path) -> None:
+        self.process = subprocess.Popen(
+            [sys.executable, "-c", _MAIN],
+            cwd=source,
+            env=os.environ | {"PYTHONPATH": str(source)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
 
-    return new
+    def run(self, code: str) -> None:
+        self.start(code)
+        self.finish()
+
+    def start(self, code: str) -> None:
+        print(json.dumps(code), file=self.process.stdin, flush=True)
+
+    def finish(self) -> None:
+        assert self.process.stdout
+        if error := json.loads(self.process.stdout.readline()):
+            raise OtherVersionError(error)
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.communicate()
+
+
+@pytest.fixture(scope="session")
+def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory with the packages of version 0.4. Mark the test with `needs("git history")`."""
+    command = ["git", "archive", "--format=zip", PREVIOUS_RELEASE, "journal", "recovery"]
+    try:
+        archive = subprocess.check_output(command, cwd=ROOT)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        pytest.skip("the commit of version 0.4 is not available")
+    directory = tmp_path_factory.mktemp("release")
+    zipfile.ZipFile(io.BytesIO(archive)).extractall(directory)
+    return directory
+
+
+@pytest.fixture
+def old_version(old_source: Path) -> Iterator[OtherVersion]:
+    with contextlib.closing(OtherVersion(old_source)) as process:
+        yield process
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+def new_journal_location(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Callable[[], str]:
+    """Return a function that returns an unused location, for each store."""
+    if request.param == "postgres":
+        new_url: Callable[[], str] = request.getfixturevalue("new_postgres_url")
+        return new_url
+    return lambda: str(tmp_path_factory.mktemp("journal"))
+
+
+def write_old_journal(old_version: OtherVersion, location: str) -> str:
+    """Create a journal with one operation, and return its location. The process keeps that in the variable `location`."""
+    old_version.run(f"location = {location!r}")
+    old_version.run("with journal.open(location) as j: j.append('orders', 'book', op_id='1')")
+    return location

@@ -15,15 +15,13 @@ from pathlib import PurePath
 from typing import BinaryIO, Final
 
 from journal import _store
-from journal._format.records import FORMAT_VERSION, MoveRow, RestoredRow
-from journal._storage.lmdb import pages, paths, verify
+from journal._format.records import MoveRow, RestoredRow
+from journal._storage.lmdb import migration, pages, paths, verify
 from journal._storage.lmdb.environment import open_private
-from journal._storage.lmdb.format import OWNERS, decode_header
+from journal._storage.lmdb.format import OWNERS
 from journal._storage.lmdb.reader import Snapshot
-from journal._storage.lmdb.vacuum import GROWTH_MAX, migrate_rows
 from journal._storage.transfer import MOVE_KEY, check_complete
 from journal._support import files, locks, system
-from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError, JournalBusyError
 
 _COPY_ATTEMPTS: Final = 3
@@ -80,28 +78,14 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], at: int) ->
         fill(file)
     for finding in pages.check_pages(path):
         raise CorruptRecordError(None, f"a page of the data file is invalid ({finding.problem})")
-    _migrate(source, path)
     with open_private(path) as copy:
+        copy.write(migration.upgrade, source)
         verify.require_valid(copy.run)
         for row in filter(None, copy.run(Snapshot.get, [MOVE_KEY])):
             check_complete(source, _store.decode_row(row, MoveRow))
         head = copy.run(_mark_restored, at, write=True)
     files.flush(path)
     return head
-
-
-def _migrate(source: str, path: str) -> None:
-    """Replace a copy of an earlier release's backup with one in the current format."""
-    directory = os.path.dirname(path)
-    new_path = os.path.join(directory, paths.NEW_DATA_FILE)
-    with open_private(path) as old:
-        if decode_header(source, old.run(Snapshot.header), OLDEST_FORMAT_VERSION).format_version == FORMAT_VERSION:
-            return
-        paths.check_free_space(directory, directory, old.sizes()[2])
-        paths.create_file(new_path)
-        with open_private(new_path, extra_bytes=GROWTH_MAX * os.path.getsize(path)) as new:
-            migrate_rows(source, old, new)
-    files.rename(new_path, path)
 
 
 def _mark_restored(snapshot: Snapshot, at: int) -> int:
@@ -172,7 +156,7 @@ class _Staging:
         self._unlock()
 
     def _lock_and_empty(self) -> bool:
-        """Lock the directory and delete its data files. Return false if the directory was renamed meanwhile."""
+        """Lock the directory and delete its data file. Return false if the directory was renamed meanwhile."""
         if self._lock is None:
             self._lock = locks.DirectoryLock(self.directory)
         if not self._lock.try_acquire():
@@ -180,11 +164,11 @@ class _Staging:
             raise JournalBusyError(self.directory, pid, reason, "retry when it has finished")
         if not os.path.samestat(self._lock.status, os.stat(self.directory)):
             return False
-        if others := set(os.listdir(self.directory)) - {paths.DATA_FILE, paths.NEW_DATA_FILE}:
+        if others := set(os.listdir(self.directory)) - {paths.DATA_FILE}:
             message = f"the staging directory contains other files ({min(others)!r}); move them, then retry"
             raise FileExistsError(errno.EEXIST, message, self.directory)
-        for name in {paths.DATA_FILE, paths.NEW_DATA_FILE}.intersection(os.listdir(self.directory)):
-            os.unlink(os.path.join(self.directory, name))
+        if os.path.lexists(self.file):
+            os.unlink(self.file)
         return True
 
     def _unlock(self) -> None:

@@ -1,26 +1,35 @@
-"""A directory as the source or target of a copy. The protocols in `transfer` document the methods."""
+"""A directory as the source or target of a copy, and its migration. `transfer` documents the methods."""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, BinaryIO
 
-import lmdb
-
 from journal import _store
-from journal._format.records import Header, MoveRow, OperationRecord
+from journal._format.records import FORMAT_VERSION, Header, MoveRow, OperationRecord
 from journal._storage import transfer
-from journal._storage.lmdb import backup, format as lmdb_format, locking, pages, paths, ranges, vacuum, verify
+from journal._storage.lmdb import (
+    backup,
+    format as lmdb_format,
+    locking,
+    migration,
+    pages,
+    paths,
+    ranges,
+    vacuum,
+    verify,
+)
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Snapshot
 from journal._storage.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._storage.transfer import MOVE_KEY
 from journal._storage.verify import LogItem
 from journal._support import system
-from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
+from journal._support.sizes import MAP_BYTES_DEFAULT, OLDEST_FORMAT_VERSION, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
 from journal.values import Finding
 
@@ -79,6 +88,14 @@ def write_backup(source: transfer.Source, header: Header, directory: str, at: in
     return backup.make_copy("", directory, fill, at=at, size=0)
 
 
+def migrate_directory(directory: str) -> int:
+    """Migrate a journal unless it has the current format. Return the format that it had."""
+    if not paths.has_journal(directory):
+        raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
+    with contextlib.closing(_MigratingStore(directory)) as store:
+        return store.migrate()
+
+
 class _MovingStore(LmdbStore):
     allows_move = True
 
@@ -106,6 +123,17 @@ class _MovingStore(LmdbStore):
         return _Target(self._environment)
 
 
+class _MigratingStore(_MovingStore):
+    allows_move = False
+    oldest_format = OLDEST_FORMAT_VERSION
+
+    def migrate(self) -> int:
+        found = lmdb_format.decode_header(self.location, self._header, self.oldest_format).format_version
+        if found < FORMAT_VERSION:
+            self.exclude_others().upgrade()
+        return found
+
+
 @dataclass
 class _Target:
     environment: Environment
@@ -128,16 +156,19 @@ class _Target:
 
     def put_mark(self, mark: MoveRow) -> None:
         self.put_rows([_store.Row(MOVE_KEY, 0, value=_store.encode(mark))])
+        self._flush()
+
+    def upgrade(self) -> None:
+        self._write(migration.upgrade, self.environment.directory)
+        self._flush()
+
+    def _flush(self) -> None:
         if system.COMMIT_NEEDS_FLUSH:
             self.environment.run(lambda _: self.environment.lmdb.sync(True))
 
     def _write(self, body: Callable[..., object], *arguments: Any) -> None:
         with paths.translate_errors(self.environment.directory, self.environment.path):
-            while True:
-                with contextlib.suppress(lmdb.MapFullError):
-                    self.environment.run(body, *arguments, write=True)
-                    return
-                self.environment.grow()
+            self.environment.write(body, *arguments)
 
 
 def _put_log(snapshot: Snapshot, after: int, page: list[LogItem]) -> None:

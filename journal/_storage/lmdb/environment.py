@@ -145,6 +145,13 @@ class Environment:
                     pass
         raise JournalBusyError(self.directory, None, _READERS_FULL)
 
+    def write(self, body: Callable[..., T], *arguments: Any) -> T:
+        """Act like `run` with a write transaction, but grow the map and start again whenever it is full."""
+        while True:
+            with contextlib.suppress(lmdb.MapFullError):
+                return self.run(body, *arguments, write=True)
+            self.grow()
+
     def _prepare_retry(self, error: Exception) -> None:
         if isinstance(error, lmdb.MapResizedError):
             size = max(max(m.map_bytes, (m.last_page + 1) * m.page_bytes) for m in paths.read_metas(self.path))

@@ -1,4 +1,4 @@
-"""Keys, framing and checksums of format 5, which `docs/internals/format.md` describes.
+"""Keys, framing and checksums of the data file, which `docs/internals/format.md` describes.
 
 Every value ends with the little-endian CRC-32 of its key and content. The CRC of a whole valid row is therefore the
 constant `VALID`, and checking a row needs no slicing.

@@ -1,33 +1,23 @@
-"""Migrates a journal directory to the current format by replacing its data file, as `rebuild` does."""
+"""Migrates a data file from the previous format, in one transaction."""
 
 from __future__ import annotations
 
-import contextlib
-import errno
-from functools import partial
+from msgspec.structs import replace
 
 from journal._format.records import FORMAT_VERSION
-from journal._storage.lmdb import paths, vacuum
-from journal._storage.lmdb.format import decode_header
-from journal._storage.lmdb.store import LmdbStore
-from journal._storage.transfer import Progress
+from journal._storage import conversion
+from journal._storage.lmdb.format import HEADER_KEY, decode_header
+from journal._storage.lmdb.reader import Snapshot
+from journal._storage.lmdb.writer import Batch
+from journal._store import Pending, encode
 from journal._support.sizes import OLDEST_FORMAT_VERSION
 
 
-def migrate(directory: str, progress: Progress) -> int:
-    """Migrate a journal unless it has the current format. Return the format that it had."""
-    if not paths.has_journal(directory):
-        raise FileNotFoundError(errno.ENOENT, "no journal found", directory)
-    with contextlib.closing(_MigratingStore(directory)) as store:
-        return store.migrate(progress)
-
-
-class _MigratingStore(LmdbStore):
-    oldest_format = OLDEST_FORMAT_VERSION
-
-    def migrate(self, progress: Progress) -> int:
-        found = decode_header(self.location, self._header, self.oldest_format).format_version
-        if found < FORMAT_VERSION:
-            with progress("converting the log", self.head()) as on_progress:
-                self._replace(partial(vacuum.migrate_rows, self.location, on_progress=on_progress))
-        return found
+def upgrade(snapshot: Snapshot, location: str) -> None:
+    """Convert a file that no other process has open, unless it has the current format. Errors name `location`."""
+    header = decode_header(location, snapshot.header(), OLDEST_FORMAT_VERSION)
+    if header.format_version == FORMAT_VERSION:
+        return
+    head, link = snapshot.tail()
+    Batch([Pending(conversion.convert(snapshot))], head, link).apply(snapshot)
+    snapshot.put(HEADER_KEY, encode(replace(header, format_version=FORMAT_VERSION)))

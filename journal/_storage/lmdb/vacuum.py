@@ -1,4 +1,4 @@
-"""Vacuum, rebuild and migration, which replace the data file.
+"""Vacuum and rebuild, which replace the data file.
 
 The new file is written, verified and flushed next to the old one, and then renamed over it. A crash leaves one of the
 two, with the same records. No other process may have the journal open.
@@ -8,24 +8,21 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from journal import _store
 from journal._format.chain import first_link
-from journal._format.records import FORMAT_VERSION, Header, OperationRecord, RestoredRow
+from journal._format.records import OperationRecord, RestoredRow
 from journal._format.tables import index_changes
-from journal._storage import conversion
 from journal._storage.lmdb import format as lmdb_format, locking, paths, ranges, verify
 from journal._storage.lmdb.environment import Environment, open_private
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.verify import LogItem
 from journal._support import files, system
-from journal._support.sizes import OLDEST_FORMAT_VERSION
 from journal.errors import CorruptRecordError
 
-GROWTH_MAX: Final = 4
+_GROWTH_MAX: Final = 4
 """The size of the new map as a multiple of the old file. A rebuild fills pages less densely."""
 
 
@@ -44,7 +41,7 @@ def replace(old: Environment, fill: Callable[[Environment, Environment], None]) 
             paths.check_free_space(directory, directory, old.sizes()[2])
             paths.create_file(path)
             files.copy_permissions(old.path, path)
-            with open_private(path, extra_bytes=GROWTH_MAX * size) as new:
+            with open_private(path, extra_bytes=_GROWTH_MAX * size) as new:
                 fill(old, new)
                 verify.require_valid(new.run)
             files.flush(path)
@@ -95,49 +92,6 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
     new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(verify.journal_id)), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
-
-
-def migrate_rows(
-    location: str, old: Environment, new: Environment, on_progress: Callable[[int], None] = lambda _: None
-) -> None:
-    """Copy the data rows of the previous format, convert its log, and derive the index rows."""
-    header = lmdb_format.decode_header(location, old.run(Snapshot.header), OLDEST_FORMAT_VERSION)
-    checked = []
-    for table in sorted([*_store.DATA_TABLES, lmdb_format.OWNERS]):
-        for rows in verify.row_pages(old.run, table, _store.prefix_end(table)):
-            if not all(value for _, value in rows):
-                problem = f"a row of table {lmdb_format.TABLES[table]!r} has a wrong checksum"
-                raise CorruptRecordError(None, f"{problem}; call rebuild() with the release that wrote the journal")
-            new.run(append_rows, rows, write=True)
-            if table in conversion.CHECKED_TABLES:
-                checked += [_store.Row(key, 0, value=value[lmdb_format.CONTENT]) for key, value in rows]
-    conversion.check_finished(location, checked, _old_pages(old))
-    header = Header(FORMAT_VERSION, header.journal_id, header.created_at)
-    new.run(Snapshot.put, lmdb_format.HEADER_KEY, _store.encode(header), write=True)
-    new.run(Snapshot.put, lmdb_format.log_key(0), first_link(header.journal_id), write=True)
-    for page in conversion.rechain(header.journal_id, _old_pages(old)):
-        values = {
-            position: lmdb_format.with_checksum(lmdb_format.log_key(position), body + link)
-            for position, _, body, link in page
-        }
-        new.run(_replay, values, write=True)
-        on_progress(max(values))
-
-
-def _old_pages(old: Environment) -> Iterator[list[LogItem]]:
-    for page in verify.log_pages(old.run):
-        yield [_old_item(position, value) for position, value in page.items()]
-
-
-def _old_item(position: int, value: bytes | str) -> LogItem:
-    if isinstance(value, str):
-        raise CorruptRecordError(position, value)
-    body = value[lmdb_format.BODY]
-    if value[0] == lmdb_format.OPERATION_MARK:
-        record = lmdb_format.decode_record(position, value)
-    else:
-        record = conversion.read_record(position, body)
-    return position, record, body, value[lmdb_format.LINK]
 
 
 def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:

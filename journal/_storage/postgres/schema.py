@@ -27,7 +27,7 @@ from journal._storage.postgres.url import Address
 from journal._storage.transfer import MOVE_KEY
 from journal.errors import JournalBusyError, JournalUnavailableError, UnsupportedFormatError
 
-SCHEMA_VERSION: Final = 3
+SCHEMA_VERSION: Final = 4
 _ROUTINE_FILES: Final = ("views", "reads", "writes", "owners", "outbox", "move", "access")
 
 _INSPECT: Final = """

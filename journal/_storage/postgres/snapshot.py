@@ -19,17 +19,12 @@ from journal.values import Finding
 
 
 class Snapshot(QueryReader):
-    """A reader in a read-only transaction, which ends when its connection is closed."""
+    """A reader in the open transaction of a connection."""
 
     def __init__(self, connection: Connection, session: ServerSession) -> None:
         self._connection = connection
         self._qualify = session.client.address.qualify
         self._witness = session.witness.to_composite()
-        connection.execute(
-            f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {LOCAL_SETTINGS} "
-            "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
-            None,
-        )
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query in the transaction."""
@@ -51,6 +46,11 @@ def open_snapshot(session: ServerSession) -> Iterator[Snapshot]:
     """Provide a reader of one durable state, on its own connection."""
     session.run(READ, [HEAD_QUERY])  # Lost history cannot be marked from inside the snapshot.
     with session.client.public_errors(), contextlib.closing(session.client.connect()) as connection:
+        connection.execute(
+            f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {LOCAL_SETTINGS} "
+            "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
+            None,
+        )
         snapshot = Snapshot(connection, session)
         session.run(READ, [HEAD_QUERY])  # This makes everything in the snapshot durable.
         yield snapshot

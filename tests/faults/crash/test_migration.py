@@ -1,115 +1,93 @@
-"""Migrations that are killed, or that meet a process which has the journal open."""
+"""Migrations that are killed, or that meet a process of version 0.4."""
 
 import itertools
 import os
-import shutil
 import signal
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-import lmdb
 import pytest
+from msgspec.structs import replace
 
 import journal
+from journal._format.records import PauseRecord
 from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate
-from journal._storage.lmdb import vacuum, verify
-from journal._support import files
+from journal._storage import conversion
+from journal._storage.lmdb.environment import Environment
+from journal._storage.lmdb.reader import Snapshot
 from journal.errors import JournalBusyError, UnsupportedFormatError
-from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
-from tests.support.old_jobs import FINISHED
-from tests.support.postgres import sql
+from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
 
-PAGE_ROWS = 50
-"""Small enough that a record and the one that it supersedes are often on different pages."""
+pytestmark = pytest.mark.needs("git history")
 
 
 def migrate_until_killed(location: str, steps: int) -> None:
-    """Migrate, and die before step number `steps`: a write, a flush, a rename or a deletion."""
+    """Migrate, and die after step number `steps`: an SQL request, or a transaction or write of LMDB."""
     counter = itertools.count()
 
-    def kill_before(owner: Any, name: str) -> None:
+    def kill_after(owner: Any, name: str) -> None:
         def step(*arguments: Any, **options: Any) -> Any:
+            result = function(*arguments, **options)
             if next(counter) == steps:
                 os.kill(os.getpid(), signal.SIGKILL)
-            return function(*arguments, **options)
+            return result
 
         function = getattr(owner, name)
         setattr(owner, name, step)
 
     if is_postgres_url(location):
-        module = import_postgres("migration")
-        module.PAGE_ROWS = PAGE_ROWS
-        kill_before(module._Migration, "_update_log")
-        kill_before(module._Migration, "_index")
-        kill_before(import_postgres("schema"), "upgrade_sql")
+        kill_after(import_postgres("client").Connection, "execute")
     else:
-        vars(verify)["PAGE_ROWS"] = PAGE_ROWS
-        for owner, name in ((vacuum, "_replay"), (files, "flush"), (files, "rename"), (os, "unlink")):
-            kill_before(owner, name)
+        kill_after(Environment, "run")
+        kill_after(Snapshot, "put")
     migrate(location)
-
-
-def contents(location: str) -> list[Any]:
-    with journal.open(location, readonly=True) as j:
-        assert list(j.verify()) == []
-        return [list(j.log()), list(j.effects()), j.cursors()]
-
-
-def usable_by(location: str) -> str:
-    """Return the release that can open a journal."""
-    try:
-        journal.open(location, readonly=True).close()
-    except UnsupportedFormatError:
-        if is_postgres_url(location):
-            assert sql(location, "SELECT oldest_client, to_regproc('commit_v2') IS NULL FROM header") == [(2, False)]
-        else:
-            assert Path(location, "data.mdb").read_bytes() == (FINISHED / "data.mdb").read_bytes()
-        return "old"
-    return "new"
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.not_on("win32", reason="needs fork")
-def test_migration_killed_before_each_step_can_run_again(new_old_journal: Callable[[], str]) -> None:
-    migrate(reference := new_old_journal())
-    expected, states = contents(reference), []
+def test_migration_killed_at_any_step_leaves_a_journal_that_one_version_opens(
+    old_version: OtherVersion, new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The conversion also appends a record here, which must appear together with the new format."""
+    location = write_old_journal(old_version, new_journal_location())
+    convert = conversion.convert
+    pause = PauseRecord("effect", "charge", at=1)
+    monkeypatch.setattr(conversion, "convert", lambda reader: replace(convert(reader), records=[pause]))
+
     for steps in itertools.count():
-        location = new_old_journal()
         if not (pid := os.fork()):
             try:
                 migrate_until_killed(location, steps)
-                os._exit(0)
             finally:
                 os._exit(1)
-        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        assert status in (0, -signal.SIGKILL)
-        states.append(usable_by(location))
-        migrate(location)
-        assert contents(location) == expected
-        if not status:
+        assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -signal.SIGKILL
+        try:
+            journal.open(location, readonly=True).close()
             break
+        except UnsupportedFormatError:
+            old_version.run("with journal.open(location) as j: assert (len([*j.log()]), [*j.verify()]) == (1, [])")
 
     assert steps > 5
-    assert [state for state, _ in itertools.groupby(states)] == ["old", "new"]
+    assert migrate(location) == 6
+    with journal.open(location) as j:
+        assert [entry.kind for entry in j.log()] == ["operation", "durability/pause"]
+        assert list(j.verify()) == []
+    with pytest.raises(OtherVersionError, match=r"^UnsupportedFormatError"):
+        old_version.run("journal.open(location)")
 
 
-def hold_open(directory: str) -> None:
-    with lmdb.open(directory, readonly=True, max_readers=2_048, lib_version=0):
-        send_to_parent("open")
-        receive_from_parent()
+def test_journal_is_migrated_only_once_its_worker_has_died(
+    old_version: OtherVersion, new_journal_location: Callable[[], str]
+) -> None:
+    location = write_old_journal(old_version, new_journal_location())
+    old_version.run("app = journal.App(location); ship = app.handler(name='ship')(lambda order: order)")
+    old_version.run("worker = app.worker(); worker.__enter__(); ship.submit(1, id='1').result()")
 
+    with pytest.raises(JournalBusyError, match="open"):
+        migrate(location)
+    old_version.run("ship.submit(2, id='2').result()")
+    old_version.process.kill()
+    old_version.process.wait()
 
-def test_directory_that_another_process_has_open_is_not_migrated(processes: Processes, tmp_path: Path) -> None:
-    (directory := tmp_path / "old").mkdir()
-    shutil.copy(FINISHED / "data.mdb", directory)
-    holder = processes.start(hold_open, str(directory))
-    holder.receive()
-
-    with pytest.raises(JournalBusyError) as caught:
-        migrate(directory)
-    holder.send("close")
-    holder.value()
-
-    assert (caught.value.pid, migrate(directory)) == (holder.pid, 4)
+    assert migrate(location) == 5

@@ -1,6 +1,5 @@
-"""Upgrading the schema of version 0.3: its owners, roles and dependent objects, and concurrent migrations."""
+"""Upgrading the schema of version 0.4: its owners, roles and dependent objects, and concurrent migrations."""
 
-import contextlib
 from collections.abc import Callable
 from typing import Any
 
@@ -9,35 +8,31 @@ import pytest
 import journal
 from journal._runtime.handle import import_postgres
 from journal._runtime.locations import migrate
+from journal._storage import conversion
 from journal.errors import JournalBusyError
 from tests.support.cli import run
-from tests.support.migration import load_dump
+from tests.support.migration import OtherVersion, OtherVersionError, write_old_journal
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.threads import wait_until
 
-pytestmark = pytest.mark.postgres
+pytestmark = [pytest.mark.postgres, pytest.mark.needs("git history")]
+
+WRITES = {
+    "append": "j.append('orders', 'pen', op_id='2')",
+    "enqueue": "with connection.transaction(): j.enqueue(connection, 'orders', 'pen', op_id='2')",
+    "send": "with connection.transaction(): j.enqueue(connection, 'orders', 'pen', op_id='2', actor='ann')",
+}
 
 
 @pytest.fixture
-def old(postgres_url: str) -> str:
-    load_dump(postgres_url)
-    return postgres_url
-
-
-def at_step(name: str, action: Callable[[], object]) -> Any:
-    """Return a progress function that calls `action` at the start of a step."""
-
-    def progress(step: str, _: object) -> Any:
-        if step == name:
-            action()
-        return contextlib.nullcontext(lambda _: None)
-
-    return progress
+def old(old_version: OtherVersion, postgres_url: str) -> str:
+    return write_old_journal(old_version, postgres_url)
 
 
 def open_old_handle(url: str) -> None:
     sql(url, "UPDATE header SET silent_after = '1 hour'; UPDATE heartbeats SET ended_at = now()")
     owner = '{"owner": 7, "host": "far", "pid": 1, "process_start": 0, "process_scope": ""}'
-    sql(url, f"CALL manage_v2('open', '{owner}', NULL)")
+    sql(url, f"CALL manage_v3('open', '{owner}', NULL)")
 
 
 def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,8 +50,8 @@ def test_owner_that_is_alive_prevents_the_migration(old: str, monkeypatch: pytes
     with pytest.raises(JournalBusyError, match="process 1 on far"):
         migrate(old)
 
-    sql(old, "CALL manage_v2('close', '7', NULL)")
-    assert migrate(old) == 4
+    sql(old, "CALL manage_v3('close', '7', NULL)")
+    assert migrate(old) == 5
 
 
 def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[], str]) -> None:
@@ -76,25 +71,64 @@ def test_upgraded_schema_equals_a_new_one(old: str, new_postgres_url: Callable[[
     migrate(old)
 
     assert sql(old, query) == sql(new, query)
-    assert sql(old, "SELECT to_regproc('commit_v2'), oldest_client FROM header") == [(None, 3)]
+    assert sql(old, "SELECT to_regproc('commit_v3'), oldest_client FROM header") == [(None, 4)]
 
 
 def test_script_for_a_new_schema_does_not_change_an_old_one(old: str) -> None:
     with pytest.raises(Exception, match="already exists"):
         sql(old, run("store", "migrate", old, "--sql").stdout)
 
-    assert migrate(old) == 4
+    assert migrate(old) == 5
 
 
-def test_nothing_can_be_enqueued_or_committed_after_the_jobs_are_checked(old: str) -> None:
-    def write() -> None:
-        for statement in (f"SELECT enqueue_v1('{journal_id}', '\\x90')", "LOCK writer_lock IN EXCLUSIVE MODE"):
-            with pytest.raises(Exception, match="lock timeout"):
-                sql(old, f"SET lock_timeout = 1; {statement}")
+@pytest.mark.parametrize("write", WRITES.values(), ids=list(WRITES))
+def test_silent_process_cannot_write_during_or_after_the_migration(
+    old: str, old_version: OtherVersion, postgres_server: str, monkeypatch: pytest.MonkeyPatch, write: str
+) -> None:
+    """The first attempt is already inside an old routine when the migration commits. The second reconnects."""
+    old_version.run(f"import psycopg; connection = psycopg.connect({postgres_server!r}); j = journal.open(location)")
+    old_version.run(write.replace("'2'", "'earlier'"))  # The server caches its plans.
+    sql(old, "UPDATE header SET silent_after = '-1 hour'; UPDATE heartbeats SET host = 'far', process_scope = ''")
+    before = sql(old, "TABLE log"), sql(old, "TABLE map")
+    waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND relation IN ('header'::regclass, 'writer_lock'::regclass)"
+    convert = conversion.convert
 
-    ((journal_id,),) = sql(old, "SELECT journal_id FROM header")
+    def convert_while_a_write_waits(reader: Any) -> Any:
+        old_version.start(write)
+        wait_until(lambda: sql(old, waiting))
+        return convert(reader)
 
-    assert migrate(old, at_step("checking the jobs", write)) == 4
+    monkeypatch.setattr(conversion, "convert", convert_while_a_write_waits)
+    migrate(old)
+
+    with pytest.raises(OtherVersionError):
+        old_version.finish()
+    with pytest.raises(OtherVersionError, match="does not exist"):
+        old_version.run(write)
+    assert (sql(old, "TABLE log"), sql(old, "TABLE map")) == before
+
+
+def test_silent_worker_is_forgotten_but_its_effect_may_still_be_running(old: str, old_version: OtherVersion) -> None:
+    old_version.run("""
+import threading
+app, started = journal.App(location), threading.Event()
+charge = app.effect(name="charge")(lambda order: started.set() or threading.Event().wait())
+app.handler(name="ship")(lambda order: charge(order)).submit(1, id="1")
+worker = app.worker()
+worker.__enter__()
+started.wait()
+""")
+    workers = "SELECT 1 FROM map WHERE get_byte(key, 0) = 7"
+    wait_until(lambda: sql(old, workers))
+    old_version.process.kill()
+    old_version.process.wait()
+    sql(old, "UPDATE header SET silent_after = '-1 hour'; UPDATE heartbeats SET host = 'far', process_scope = ''")
+
+    migrate(old)
+
+    assert sql(old, workers) == []
+    assert sql(old, "SELECT status FROM owners WHERE status <> 'ended'") == [("silent",)]
+    assert sql(old, "SELECT phase FROM effects") == [("intent",)]
 
 
 def test_migration_that_another_has_overtaken_changes_nothing(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,28 +153,30 @@ def test_migration_does_not_hide_a_restore(old: str) -> None:
 
 
 @pytest.mark.parametrize("migrator", ["owner", "postgres"])
-def test_roles_and_views_keep_working(new_cluster: Callable[..., Cluster], migrator: str) -> None:
+def test_roles_and_views_keep_working(
+    new_cluster: Callable[..., Cluster], old_version: OtherVersion, migrator: str
+) -> None:
     admin, roles = new_cluster().url, ("owner", "writer", "enqueuer", "reader")
     owner, writer, enqueuer, reader = (admin.replace("postgres@", f"{role}:secret@") for role in roles)
     sql(admin, "".join(f"CREATE ROLE {role} LOGIN PASSWORD 'secret';" for role in roles))
     sql(admin, "GRANT CREATE ON DATABASE postgres TO owner")
-    load_dump(owner)
+    write_old_journal(old_version, owner)
     for role in roles[1:]:
         sql(owner, f"CALL grant_access('{role}', '{role}')")
-    sql(admin, "CREATE VIEW public.report AS SELECT count(*) FROM effects")
+    sql(admin, "CREATE VIEW public.report AS SELECT count(*) FROM operations")
     report = sql(admin, "TABLE public.report")
 
     with pytest.raises(PermissionError, match="owns the schema"):
         migrate(writer)
     migrate(owner if migrator == "owner" else admin)
 
-    assert sql(admin, "TABLE public.report") == sql(reader, "SELECT count(*) FROM effects") == report
+    assert sql(admin, "TABLE public.report") == sql(reader, "SELECT count(*) FROM operations") == report
     with journal.open(reader, readonly=True) as j, connect(enqueuer) as connection:
         j.enqueue(connection, "s", 1, op_id="1")
     with (
         journal.open(reader, readonly=True) as j,
         connect(enqueuer) as connection,
-        pytest.raises(Exception, match="permission denied for function send_v2"),
+        pytest.raises(Exception, match="permission denied for function send_v4"),
     ):
         j.enqueue(connection, "s", 3, op_id="3", actor="ann")
     with journal.open(writer) as j:

@@ -9,10 +9,10 @@ BEGIN
     END IF;
     EXECUTE format('GRANT USAGE ON SCHEMA :schema TO %I', role);
     IF access <> 'reader' THEN
-        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.enqueue_v1 TO %I', role);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.enqueue_v4 TO %I', role);
     END IF;
     IF access IN ('sender', 'writer') THEN
-        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.send_v2 TO %I', role);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION :schema.send_v4 TO %I', role);
     END IF;
     IF access IN ('enqueuer', 'sender') THEN
         RETURN;
@@ -26,7 +26,7 @@ END $$;
 
 -- All other routines run with the privileges of their caller.
 REVOKE ALL ON FUNCTION
-    :schema.enqueue_v1, :schema.send_v2, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
+    :schema.enqueue_v4, :schema.send_v4, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
     :schema.apply_action
 FROM PUBLIC;
 
@@ -37,8 +37,8 @@ DECLARE
 BEGIN
     FOR statement IN
         SELECT format('GRANT EXECUTE ON FUNCTION :schema.%I TO %s', new, coalesce(quote_ident(rolname), 'PUBLIC'))
-        FROM (VALUES (':schema.barrier()', 'answer_queries'), (':schema.apply_action(text, jsonb)', 'apply_batch'),
-                (':schema.apply_action(text, jsonb)', 'send_v2')) AS routines (kept, new)
+        FROM (VALUES (':schema.barrier()', 'answer_queries'), (':schema.apply_action(text, jsonb)', 'apply_batch'))
+                AS routines (kept, new)
             JOIN pg_proc ON pg_proc.oid = kept::regprocedure
             CROSS JOIN aclexplode(proacl)
             LEFT JOIN pg_roles ON pg_roles.oid = grantee

@@ -83,7 +83,7 @@ BEGIN
 END $$;
 
 -- Make an idempotent change outside the log, and return the time.
-CREATE PROCEDURE :schema.manage_v3(action text, argument jsonb, OUT now bigint) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE :schema.manage_v4(action text, argument jsonb, OUT now bigint) LANGUAGE plpgsql AS $$
 BEGIN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
