@@ -62,12 +62,6 @@ class _Group(_PlainHelp, TyperGroup):
 
 
 class _Root(_Group):
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        """Name the replacement of a command of version 0.3."""
-        if args[0] in _MOVED and not ctx.resilient_parsing:  # Shell completion must not fail.
-            fail(f"`journal {args[0]}` has moved; use {_MOVED[args[0]]}")
-        return super().resolve_command(ctx, args)
-
     def invoke(self, ctx: Any) -> Any:
         """Print the parser's errors with `fail`, because the arguments that they quote may contain a password."""
         try:
@@ -157,8 +151,3 @@ _add(
     },
 )
 app.add_typer(_store, name="store", rich_help_panel="Maintain")
-
-_MOVED: Final = {
-    **{command.name: f"`journal store {command.name}`" for command in _store.registered_commands},
-    "schedules": "`journal status` to list them, and `journal jobs run-schedule` to run one now",
-}

@@ -73,16 +73,12 @@ def test_version_prints_the_installed_version(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(
     "line, advice",
     [
-        ("backup PATH copy", "use `journal store backup`"),
-        ("outbox retry PATH 1", "use `journal store outbox`"),
-        ("schedules PATH", "`journal status`"),
-        ("schedules run PATH nightly", "`journal jobs run-schedule`"),
         ("audit --app shop:app --since 1h", "follow `journal audit` with one of: providers, logs"),
         ("audit PATH service.log", "follow `journal audit` with one of: providers, logs"),
         ("store", "follow `journal store` with one of: backup, restore"),
     ],
 )
-def test_old_or_incomplete_command_fails_and_names_the_right_one(path: Path, line: str, advice: str) -> None:
+def test_incomplete_command_fails_and_names_the_right_one(path: Path, line: str, advice: str) -> None:
     result = run(*(path if word == "PATH" else word for word in line.split()))
 
     assert (result.exit_code, result.stdout) == (2, "")

@@ -193,14 +193,12 @@ def test_call_outside_a_job_or_inside_another_call_needs_once_per(site: Site, ap
 @pytest.mark.parametrize(
     "options,error,message",
     [
-        ({"key": lambda to: to}, TypeError, "no longer takes key=.*once_per="),
-        ({"key": lambda to: to, "scope": "job"}, TypeError, "no longer takes scope=.*match="),
         ({"macth": ["to"]}, TypeError, "unexpected keyword argument 'macth'"),
         ({"match": ["provider"]}, TypeError, "match names 'provider'"),
         ({"match": lambda to: to}, TypeError, "match must be a list"),
         ({"match": ["to"], "once_per": lambda to: to}, ValueError, "remove match="),
     ],
-    ids=["key", "scope", "misspelled", "unknown name", "function", "both"],
+    ids=["misspelled", "unknown name", "function", "both"],
 )
 def test_invalid_option_says_what_to_write(app: App, decorator: str, options: Any, error: Any, message: str) -> None:
     def mail(to: str) -> None: ...
