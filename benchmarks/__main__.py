@@ -2,14 +2,31 @@
 
 import argparse
 import importlib
+import json
+import lzma
 import os
 import platform
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from benchmarks.measure import Options
 
-SUITES = ("jobs", "flow", "backlog", "retention")
+SUITES = ("events", "jobs", "flow", "backlog", "retention")
+WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
+
+
+def _json_lines(path: str) -> list[Any]:
+    try:
+        data = Path(path).read_bytes()
+        if path.endswith(".xz"):
+            data = lzma.decompress(data)
+        values = [json.loads(line) for line in data.splitlines() if line.strip()]
+    except (OSError, ValueError, lzma.LZMAError) as error:
+        raise argparse.ArgumentTypeError(f"cannot read {path} as one JSON value per line: {error}") from error
+    if not values:
+        raise argparse.ArgumentTypeError(f"{path} is empty; it needs one JSON value per line")
+    return values
 
 
 def main() -> None:
@@ -17,18 +34,26 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
-    parser.add_argument("--seconds", type=float, help="time to spend on the rounds of each table")
+    parser.add_argument("--seconds", type=float, help="time to spend on the rounds of each comparison")
     parser.add_argument("--only", default="", metavar="REGEX", help="run only the matching parts of a suite")
     parser.add_argument(
         "--round-trip",
         type=float,
         action="append",
         metavar="MS",
-        help="milliseconds to add to each round trip to PostgreSQL in `jobs`; can be repeated (default: 0 and 2)",
+        help="milliseconds to add to each round trip to PostgreSQL in `events` and `jobs`; "
+        "can be repeated (default: 0 and 2)",
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")
     parser.add_argument("--baseline", type=Path, help="a checkout of version 0.3 or later to compare `jobs` with")
+    parser.add_argument(
+        "--input",
+        type=_json_lines,
+        default=str(WEBHOOKS),
+        metavar="FILE",
+        help="the webhooks for `events`, one JSON value per line (default: 50 of GitHub's examples)",
+    )
     args = parser.parse_args()
     if unknown := set(args.suites) - set(SUITES):
         parser.error(f"unknown suite {unknown.pop()!r}; choose from {', '.join(SUITES)}")
@@ -50,7 +75,7 @@ def main() -> None:
     for suite in args.suites or SUITES:
         with tempfile.TemporaryDirectory(dir=args.disk) as disk, tempfile.TemporaryDirectory(dir=args.memory) as memory:
             options = Options(
-                Path(disk), Path(memory), args.quick, args.seconds, args.only, round_trips_ms, args.baseline
+                Path(disk), Path(memory), args.quick, args.seconds, args.only, round_trips_ms, args.baseline, args.input
             )
             importlib.import_module(f"benchmarks.{suite}").run(options)
 

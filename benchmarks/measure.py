@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 from statistics import median
-from typing import TypeVar
+from typing import Any, TypeVar
 
 K = TypeVar("K")
 
@@ -21,7 +21,7 @@ RATIO_COLUMNS = ("Ratio, min / median / max", "Target")
 class Options:
     """The command-line options. `disk` and `memory` are empty directories that are deleted after the suite.
 
-    `baseline` is a checkout of an earlier version.
+    `baseline` is a checkout of an earlier version. `webhooks` are the JSON values in the file `--input`.
     """
 
     disk: Path
@@ -31,6 +31,7 @@ class Options:
     only: str
     round_trips_ms: Sequence[float]
     baseline: Path | None = None
+    webhooks: Sequence[Any] = ()
 
     def duration(self, default: float) -> float:
         """Return the seconds to spend on one table."""

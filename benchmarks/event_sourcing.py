@@ -1,0 +1,107 @@
+"""The optional `eventsourcing` library, behind the interface that the `events` suite measures."""
+
+# ruff: noqa: D102 - `Store` documents the methods
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from functools import cache
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+from uuid import NAMESPACE_URL, UUID, uuid5
+
+from eventsourcing import domain
+from eventsourcing.application import AggregateNotFoundError, Application
+from eventsourcing.projection import ApplicationSubscription
+
+from benchmarks.event_stores import SNAPSHOT_EVERY, Store
+
+PAGE_EVENTS = 1_000
+"""The size of a page of the log. The default of 10 would make reading it slow."""
+
+
+class EventSourcing(Store):
+    """An application on SQLite or PostgreSQL. Like the journal, it caches states and saves snapshots."""
+
+    def __init__(self, location: str, *, functions: bool) -> None:
+        tuning = {"AGGREGATE_CACHE_MAXSIZE": "1000", "POSTGRES_ENABLE_DB_FUNCTIONS": str(functions)}
+        self._app = _Counters(_settings(location) | tuning)
+
+    def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
+        stream_id, now = _stream_id(stream), datetime.now(UTC)
+        wrapped = [
+            _Happened(originator_id=stream_id, originator_version=version, timestamp=now, data=event)
+            for version, event in enumerate(events, expected + 1)
+        ]
+        self._app.save(*wrapped)
+
+    def load_and_append(self, stream: str, event: Any) -> int:
+        try:
+            counter: _Counter = self._app.repository.get(_stream_id(stream))
+        except AggregateNotFoundError:
+            counter = _Counter(stream, event)
+        else:
+            counter.add(event)
+        self._app.save(counter)
+        return counter.count - 1
+
+    def read(self, stream: str) -> list[Any]:
+        return [event.data for event in self._app.events.get(_stream_id(stream))]
+
+    def read_all(self) -> list[Any]:
+        events, start = [], 1
+        while page := self._app.notification_log.select(start, PAGE_EVENTS):
+            events += [self._app.mapper.to_domain_event(notification).data for notification in page]
+            start = page[-1].id + 1
+        return events
+
+    def follow(self) -> Iterator[Any]:
+        with ApplicationSubscription(self._app) as subscription:
+            for event, _ in subscription:
+                yield event.data
+
+    def close(self) -> None:
+        self._app.close()
+
+
+class _Happened(domain.DomainEvent):
+    data: Any
+
+
+class _Counter(domain.Aggregate):
+    def __init__(self, stream: str, data: Any) -> None:
+        self.count = 1
+
+    @staticmethod
+    def create_id(stream: str) -> UUID:
+        return _stream_id(stream)
+
+    @domain.event("Added")
+    def add(self, data: Any) -> None:
+        self.count += 1
+
+
+class _Counters(Application[UUID]):
+    name = "counters"
+    log_section_size = PAGE_EVENTS
+    snapshotting_intervals = {_Counter: SNAPSHOT_EVERY}  # noqa: RUF012 - the base class declares it as a ClassVar
+
+
+@cache
+def _stream_id(stream: str) -> UUID:
+    return uuid5(NAMESPACE_URL, stream)
+
+
+def _settings(location: str) -> dict[str, str]:
+    url = urlsplit(location)
+    if url.scheme != "postgresql":
+        return {"PERSISTENCE_MODULE": "eventsourcing.sqlite", "SQLITE_DBNAME": str(Path(location, "events.db"))}
+    return {
+        "PERSISTENCE_MODULE": "eventsourcing.postgres",
+        "POSTGRES_DBNAME": url.path.removeprefix("/"),
+        "POSTGRES_SCHEMA": url.query.removeprefix("schema="),
+        "POSTGRES_HOST": str(url.hostname),
+        "POSTGRES_PORT": str(url.port),
+        "POSTGRES_USER": str(url.username),
+        "POSTGRES_PASSWORD": "unused",
+    }

@@ -1,0 +1,222 @@
+"""The journal and two hand-written event stores, behind the interface that the `events` suite measures."""
+
+import sqlite3
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from functools import reduce
+from pathlib import Path
+from typing import Any
+
+import lmdb
+from msgspec.json import decode, encode
+
+import journal
+
+SNAPSHOT_EVERY = 100
+"""The journal's default."""
+
+
+def add_item(items: list[Any], event: Any) -> list[Any]:
+    """Apply an event to a state that grows. All stores rebuild with this function."""
+    return [*items, event]
+
+
+COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int, snapshot_every=SNAPSHOT_EVERY)
+ITEMS = journal.Reducer(initial=list, apply=add_item, type=list[Any])
+
+
+class Store(ABC):
+    """An event store in a directory or database. Each write is on the disk when its method returns."""
+
+    @abstractmethod
+    def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
+        """Append in one commit to a stream that has `expected` events."""
+
+    @abstractmethod
+    def load_and_append(self, stream: str, event: Any) -> int:
+        """Load a state that counts the events, append unless another writer has, and return the loaded state."""
+
+    @abstractmethod
+    def read(self, stream: str) -> list[Any]:
+        """Return the events of one stream."""
+
+    @abstractmethod
+    def read_all(self) -> list[Any]:
+        """Return the events of all streams, in the order of their commits."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Close all files and connections."""
+
+    def use_reducer(self, reducer: journal.Reducer | None) -> None:  # noqa: B027 - only the journal needs it
+        """Prepare for `load_and_append` with `COUNT`, or for `rebuild` with `ITEMS`."""
+
+    def rebuild(self, stream: str) -> list[Any]:
+        """Compute the state of a stream that has no snapshot and was never loaded."""
+        return reduce(add_item, self.read(stream), [])
+
+    def recover(self, cursor: int, send: Callable[[Any], str]) -> int:
+        """Call `send` with each event after the cursor that has not been sent, and return the next cursor."""
+        raise NotImplementedError
+
+    def follow(self) -> Iterator[Any]:
+        """Yield all events, and wait for more."""
+        raise NotImplementedError
+
+
+class _Journal(Store):
+    def __init__(self, location: str) -> None:
+        self._location = location
+        self._journal = journal.open(location)
+
+    def use_reducer(self, reducer: journal.Reducer | None) -> None:
+        self._journal.close()
+        self._journal = journal.open(self._location, state=reducer)
+
+    def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
+        if len(events) == 1:
+            self._journal.append(stream, events[0], op_id=str(expected), expected=expected)
+        else:
+            operations = [(str(number), event) for number, event in enumerate(events, expected)]
+            self._journal.append_all(stream, operations, expected=expected)
+
+    def load_and_append(self, stream: str, event: Any) -> int:
+        loaded = self._journal.load(stream)
+        self._journal.append(stream, event, op_id=str(loaded.sequence), expected=loaded.sequence)
+        return int(loaded.state)
+
+    def read(self, stream: str) -> list[Any]:
+        return [committed.operation for committed in self._journal.read(stream)]
+
+    def read_all(self) -> list[Any]:
+        return [committed.operation for committed in self._journal.read()]
+
+    def rebuild(self, stream: str) -> list[Any]:
+        return list(self._journal.load(stream).state)
+
+    def recover(self, cursor: int, send: Callable[[Any], str]) -> int:
+        def intents(committed: journal.Committed) -> list[journal.Intent]:
+            key = committed.effect_key("send")
+            return [journal.Intent(key, run=lambda: send(committed.operation), reconcile=lambda _: None)]
+
+        settled = self._journal.recover(cursor, intents=intents)
+        if settled.stopped:
+            raise RuntimeError(f"recovery stopped: {settled.stopped}")
+        return settled
+
+    def follow(self) -> Iterator[Any]:
+        return (committed.operation for committed in self._journal.follow(after=0))
+
+    def close(self) -> None:
+        self._journal.close()
+
+
+class _HandWritten(Store):
+    """A store that caches each state in memory, and has no snapshots, operation IDs or checksums."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
+
+    @abstractmethod
+    def read(self, stream: str, start: int = 0) -> list[Any]: ...
+
+    def load_and_append(self, stream: str, event: Any) -> int:
+        count = self._counts.get(stream, 0)
+        count += len(self.read(stream, count))
+        self.append(stream, [event], count)
+        self._counts[stream] = count + 1
+        return count
+
+
+class _SQLite(_HandWritten):
+    def __init__(self, directory: str) -> None:
+        super().__init__()
+        self._writer = threading.Lock()  # With a connection each, threads would sleep in SQLite's busy handler.
+        self._database = sqlite3.connect(Path(directory, "events.db"), check_same_thread=False)
+        self._database.executescript("""
+            PRAGMA journal_mode = WAL;
+            CREATE TABLE IF NOT EXISTS events (
+                position INTEGER PRIMARY KEY, stream TEXT, sequence INTEGER, data BLOB, UNIQUE (stream, sequence)
+            );
+            CREATE TABLE IF NOT EXISTS effects (position INTEGER PRIMARY KEY, proof TEXT);
+        """)
+        # Check the default instead of changing it, because `eventsourcing` relies on it.
+        if self._database.execute("PRAGMA synchronous").fetchone() != (2,):
+            raise RuntimeError("this build of SQLite does not default to synchronous=FULL; use another build")
+
+    def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
+        rows = [(stream, sequence, encode(event)) for sequence, event in enumerate(events, expected)]
+        with self._writer, self._database:
+            self._database.executemany("INSERT INTO events VALUES (NULL, ?, ?, ?)", rows)
+
+    def read(self, stream: str, start: int = 0) -> list[Any]:
+        query = "SELECT data FROM events WHERE stream = ? AND sequence >= ? ORDER BY sequence"
+        return [decode(data) for (data,) in self._database.execute(query, (stream, start))]
+
+    def read_all(self) -> list[Any]:
+        return [decode(data) for (data,) in self._database.execute("SELECT data FROM events ORDER BY position")]
+
+    def recover(self, cursor: int, send: Callable[[Any], str]) -> int:
+        query = "SELECT position, data, proof FROM events LEFT JOIN effects USING (position) WHERE position > ?"
+        for position, data, proof in self._database.execute(f"{query} ORDER BY position", (cursor,)).fetchall():
+            event = decode(data)
+            if proof is None:
+                self._database.execute("INSERT INTO effects VALUES (?, NULL)", (position,))
+                self._database.commit()  # As in the journal, an intent shares a commit with the previous outcome.
+                self._database.execute("UPDATE effects SET proof = ? WHERE position = ?", (send(event), position))
+            cursor = position
+        self._database.commit()
+        return cursor
+
+    def close(self) -> None:
+        self._database.close()
+
+
+class _LMDB(_HandWritten):
+    def __init__(self, directory: str) -> None:
+        super().__init__()
+        self._writer = threading.Lock()
+        self._environment: Any = lmdb.open(directory, map_size=2**36, max_dbs=2, sync=True, metasync=True)
+        self._log = self._environment.open_db(b"log")
+        self._index = self._environment.open_db(b"index")
+
+    def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
+        prefix = f"{stream}\0".encode()
+        values = [encode(event) for event in events]
+        with self._writer, self._environment.begin(write=True) as transaction:
+            head = transaction.stat(self._log)["entries"]
+            for offset, value in enumerate(values):
+                position = (head + offset).to_bytes(8)
+                key = prefix + (expected + offset).to_bytes(8)
+                if not transaction.put(key, position, db=self._index, overwrite=False):
+                    raise RuntimeError(f"stream {stream!r} has more than {expected} events")
+                transaction.put(position, value, db=self._log, append=True)
+
+    def read(self, stream: str, start: int = 0) -> list[Any]:
+        prefix = f"{stream}\0".encode()
+        events = []
+        with self._environment.begin(db=self._log) as transaction:
+            index = transaction.cursor(self._index)
+            index.set_range(prefix + start.to_bytes(8))
+            while index.key().startswith(prefix):
+                events.append(decode(transaction.get(index.value())))
+                index.next()
+        return events
+
+    def read_all(self) -> list[Any]:
+        with self._environment.begin(db=self._log) as transaction:
+            return [decode(value) for _, value in transaction.cursor()]
+
+    def close(self) -> None:
+        self._environment.close()
+
+
+def open_store(system: str, location: str) -> Store:
+    """Open or create a system's store in a directory, or in the schema at a URL."""
+    if system.startswith("eventsourcing"):
+        from benchmarks.event_sourcing import EventSourcing
+
+        return EventSourcing(location, functions=system.endswith("with functions"))
+    classes: dict[str, Callable[[str], Store]] = {"journal": _Journal, "SQLite": _SQLite, "bare LMDB": _LMDB}
+    return classes[system](location)

@@ -1,0 +1,148 @@
+"""The workloads of the `events` suite.
+
+Each prepares an empty store, and returns a function that runs one round and returns the events per second. A round
+checks its results outside the measured time. `samples` are the events to store, which are repeated as needed.
+"""
+
+import itertools
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from benchmarks import measure
+from benchmarks.event_stores import COUNT, ITEMS, Store
+
+Round = Callable[[], float]
+
+ROUND_SECONDS = 0.1
+"""Short, so that the systems of one round meet the same conditions."""
+THREADS = 32
+BATCH_EVENTS = 100
+STREAM_EVENTS = 50
+LOG_EVENTS = 1_000
+REBUILD_EVENTS = 400
+
+
+def take(samples: Sequence[Any], count: int, start: int = 0) -> list[Any]:
+    """Return `count` consecutive events from an endless repetition of the samples."""
+    return [samples[number % len(samples)] for number in range(start, start + count)]
+
+
+def check(store: Store, actual: object, expected: object) -> None:
+    """Raise if a store's result is wrong."""
+    if actual != expected:
+        raise RuntimeError(f"{type(store).__name__} returned {actual!r:.200} instead of {expected!r:.200}")
+
+
+def _rate(store: Store, call: Callable[[], object], expected: Callable[[], object]) -> float:
+    """Return the calls per second. Each call must return the same as `expected`."""
+    calls, seconds = 0, 0.0
+    deadline = time.perf_counter() + ROUND_SECONDS
+    while not calls or time.perf_counter() < deadline:
+        started = time.perf_counter()
+        result = call()
+        seconds += time.perf_counter() - started
+        calls += 1
+        check(store, result, expected())
+    return calls / seconds
+
+
+def append(store: Store, samples: Sequence[Any], *, threads: int = 1, batch: int = 1) -> Round:
+    """Append to as many streams as there are threads. No two threads use a stream at once."""
+    numbers = itertools.count()
+
+    def run() -> float:
+        streams: deque[tuple[str, list[Any]]] = deque((f"stream-{next(numbers)}", []) for _ in range(threads))
+
+        def call(_key: str) -> None:
+            stream, stored = streams.popleft()
+            events = take(samples, batch, next(numbers) * batch)
+            store.append(stream, events, len(stored))
+            stored.extend(events)
+            streams.append((stream, stored))
+
+        with ThreadPoolExecutor(threads) as pool:
+            rate = measure.throughput(pool, call, threads, ROUND_SECONDS)
+        for stream, stored in streams:
+            check(store, store.read(stream), stored)
+        return rate * batch
+
+    return run
+
+
+def decide(store: Store, samples: Sequence[Any]) -> Round:
+    """Load a stream's state, and append on the condition that the stream has not changed."""
+    store.use_reducer(COUNT)
+    events, counts = itertools.cycle(samples), itertools.count()
+    return lambda: _rate(store, lambda: store.load_and_append("stream", next(events)), lambda: next(counts))
+
+
+def _fill(store: Store, samples: Sequence[Any]) -> list[Any]:
+    events = take(samples, LOG_EVENTS)
+    for start in range(0, LOG_EVENTS, STREAM_EVENTS):
+        store.append(f"stream-{start}", events[start : start + STREAM_EVENTS], 0)
+    return events
+
+
+def read_stream(store: Store, samples: Sequence[Any]) -> Round:
+    """Read one of several streams."""
+    events = _fill(store, samples)[:STREAM_EVENTS]
+    return lambda: len(events) * _rate(store, lambda: store.read("stream-0"), lambda: events)
+
+
+def read_log(store: Store, samples: Sequence[Any]) -> Round:
+    """Read all streams."""
+    events = _fill(store, samples)
+    return lambda: len(events) * _rate(store, store.read_all, lambda: events)
+
+
+def rebuild(store: Store, samples: Sequence[Any]) -> Round:
+    """Compute a state that keeps every event. Each round has a new stream, so no cache or snapshot can help."""
+    events, numbers = take(samples, REBUILD_EVENTS), itertools.count()
+
+    def run() -> float:
+        stream = f"stream-{next(numbers)}"
+        store.use_reducer(None)
+        store.append(stream, events, 0)
+        store.use_reducer(ITEMS)
+        store.rebuild("empty")  # Connect before the time starts.
+        started = time.perf_counter()
+        state = store.rebuild(stream)
+        seconds = time.perf_counter() - started
+        check(store, state, events)
+        return len(events) / seconds
+
+    return run
+
+
+def recover(store: Store, samples: Sequence[Any], *, settled: bool) -> Round:
+    """Recover operations with one effect each. If they are `settled`, their effects have already run."""
+    events, numbers = take(samples, BATCH_EVENTS), itertools.count()
+    sent: list[Any] = []
+    cursor = 0
+
+    def send(event: Any) -> str:
+        sent.append(event)
+        return "receipt"
+
+    def run_new() -> float:
+        nonlocal cursor
+        sent.clear()
+        store.append(f"stream-{next(numbers)}", events, 0)
+        started = time.perf_counter()
+        cursor = store.recover(cursor, send)
+        seconds = time.perf_counter() - started
+        check(store, sent, events)
+        return len(events) / seconds
+
+    def run_settled() -> float:
+        rate = _rate(store, lambda: store.recover(0, send) >= cursor, lambda: True)
+        check(store, sent, events)
+        return len(events) * rate
+
+    if not settled:
+        return run_new
+    run_new()
+    return run_settled

@@ -1,0 +1,212 @@
+"""The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
+
+import itertools
+import multiprocessing
+import random
+import re
+import secrets
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from multiprocessing.connection import Connection
+from statistics import mean, median
+from typing import Any
+
+import msgspec
+
+from benchmarks import event_workloads as workloads, measure, servers
+from benchmarks.event_stores import Store, open_store
+from benchmarks.event_workloads import Round, check, take
+from tests.support.postgres import programs, sql, with_schema
+
+SMALL_EVENTS = [{"type": "deposited", "cents": number, "reference": f"payment-{number}"} for number in range(1_000)]
+FOLLOWED_PER_SECOND = 5
+FOLLOWER_TIMEOUT_SECONDS = 60
+"""Long enough for a process to start on a busy machine."""
+
+WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
+    ("append", "Append", workloads.append),
+    ("threads", f"Append from {workloads.THREADS} threads", partial(workloads.append, threads=workloads.THREADS)),
+    ("batch", f"Append {workloads.BATCH_EVENTS} at once", partial(workloads.append, batch=workloads.BATCH_EVENTS)),
+    ("decide", "Load, decide, append", workloads.decide),
+    ("stream", f"Read a stream of {workloads.STREAM_EVENTS}", workloads.read_stream),
+    ("log", f"Read a log of {workloads.LOG_EVENTS:,}", workloads.read_log),
+    ("rebuild", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
+    ("recover", "`recover`, new operations", partial(workloads.recover, settled=False)),
+    ("recover", "`recover`, settled operations", partial(workloads.recover, settled=True)),
+]
+"""The name for `--only`, the label and the function of each row."""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The systems that are compared on local files, or on the PostgreSQL server at `url`."""
+
+    options: measure.Options
+    title: str
+    systems: Sequence[str]
+    url: str = ""
+
+    def run(self, *, with_open: bool) -> None:
+        """Print the tables, with the rows that match `--only`."""
+        print(f"\n## {self.title}\n\n{measure.flush_time(self.options.disk)}")
+        if self.url:
+            print(servers.round_trip_time(self.url))
+        self._rates("small events", SMALL_EVENTS)
+        self._rates("webhooks", self.options.webhooks)
+        if re.search(self.options.only, "follow"):
+            self._follow()
+        if with_open and re.search(self.options.only, "open"):
+            self._open()
+
+    def _rates(self, kind: str, samples: Sequence[Any]) -> None:
+        rows = []
+        for part, label, workload in WORKLOADS:
+            if not re.search(self.options.only, part) or (part == "rebuild" and samples is not SMALL_EVENTS):
+                continue
+            self._progress(f"{label} ({kind})")
+            systems = [system for system in self.systems if part != "recover" or system in {"journal", "SQLite"}]
+            with ExitStack() as stack:
+                cases = {}
+                for system in systems:
+                    store = stack.enter_context(closing(open_store(system, self._new_location(stack))))
+                    cases[system] = workload(store, samples)
+                rows.append(self._row(label, cases, ",.0f", seconds=2.5))
+        if rows:
+            size = mean(len(msgspec.json.encode(sample)) for sample in samples)
+            self._print(f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.", rows)
+
+    def _follow(self) -> None:
+        self._progress("Follow")
+        systems = self.systems if self.url else ["journal"]  # `eventsourcing` has no subscriptions on SQLite.
+        pause_seconds = 1 / FOLLOWED_PER_SECOND / len(systems)
+        with ExitStack() as stack:
+            cases = {
+                system: stack.enter_context(_followed(system, self._new_location(stack), pause_seconds))
+                for system in systems
+            }
+            row = self._row(f"About {FOLLOWED_PER_SECOND} events a second", cases, ".1f", seconds=10)
+        self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
+
+    def _open(self) -> None:
+        rows = []
+        for count in [1_000] if self.options.quick else [1_000, 1_000_000]:
+            with ExitStack() as stack:
+                locations = {system: self._new_location(stack) for system in self.systems}
+                self._progress(f"Store {count:,} events")
+                with ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn")) as pool:
+                    list(pool.map(partial(_fill, count=count), locations, locations.values()))
+                cases = {system: partial(_open_ms, system, location) for system, location in locations.items()}
+                rows.append(self._row(f"{count:,} events", cases, ".2f", seconds=2))
+        self._print(
+            f"Milliseconds to open a store and read a stream of {workloads.STREAM_EVENTS}. Lower is better.", rows
+        )
+
+    def _new_location(self, stack: ExitStack) -> str:
+        if not self.url:
+            return stack.enter_context(tempfile.TemporaryDirectory(dir=self.options.disk))
+        schema = f"run_{secrets.token_hex(4)}"
+        sql(self.url, f"CREATE SCHEMA {schema}")
+        stack.callback(sql, self.url, f"DROP SCHEMA {schema} CASCADE")
+        return with_schema(self.url, schema)
+
+    def _row(self, label: str, cases: Mapping[str, Round], spec: str, *, seconds: float) -> list[str]:
+        if not self.options.quick:
+            measure.in_rounds(cases, 0)  # Warm up.
+        results = measure.in_rounds(cases, self.options.duration(seconds))
+        ours = results["journal"]
+        row = [label, str(len(ours)), format(median(ours), spec)]
+        for system in self.systems[1:]:
+            if theirs := results.get(system):
+                row += [format(median(theirs), spec), measure.spread(measure.ratios(ours, theirs), ".3g")]
+            else:
+                row += ["", ""]
+        return row
+
+    def _print(self, caption: str, rows: Sequence[Sequence[str]]) -> None:
+        header = ["Workload", "Rounds", "journal"]
+        for system in self.systems[1:]:
+            header += [system, "Ratio"]
+        measure.print_table(caption, header, rows)
+
+    def _progress(self, step: str) -> None:
+        print(f"{time.strftime('%X')} {self.title}: {step}", file=sys.stderr)
+
+
+@contextmanager
+def _followed(system: str, location: str, pause_seconds: float) -> Iterator[Round]:
+    """Provide a function that appends an event and returns the milliseconds until another process has it."""
+    context, sequences = multiprocessing.get_context("spawn"), itertools.count()
+    receiver, sender = context.Pipe(duplex=False)
+
+    def delay_ms() -> float:
+        time.sleep(random.uniform(0, 2 * pause_seconds))  # Do not fall into step with the follower's polling.
+        sequence = next(sequences)
+        events = take(SMALL_EVENTS, 1, sequence)
+        started = time.monotonic()
+        store.append("stream", events, sequence)
+        if not receiver.poll(FOLLOWER_TIMEOUT_SECONDS):
+            raise TimeoutError(f"the follower of {system} received no event")
+        arrived, event = receiver.recv()
+        check(store, [event], events)
+        return float(arrived - started) * 1000
+
+    with receiver, sender, closing(open_store(system, location)) as store:
+        follower = context.Process(target=_report_arrivals, args=(system, location, sender))
+        follower.start()
+        try:
+            yield delay_ms
+        finally:
+            follower.kill()
+            follower.join()
+
+
+def _report_arrivals(system: str, location: str, sender: Connection) -> None:
+    for event in open_store(system, location).follow():
+        sender.send((time.monotonic(), event))
+
+
+def _fill(system: str, location: str, count: int) -> None:
+    with closing(open_store(system, location)) as store:
+        for stored in range(0, count, len(SMALL_EVENTS)):
+            if stored and stored % 100_000 == 0:
+                print(f"  {system}: {stored:,} events", file=sys.stderr)
+            store.append(f"stream-{stored}", SMALL_EVENTS, 0)
+        store.append("last", SMALL_EVENTS[: workloads.STREAM_EVENTS], 0)
+    if location.startswith("postgresql:"):
+        sql(location, "VACUUM ANALYZE")  # Otherwise autovacuum may run during the measurement.
+
+
+def _open_ms(system: str, location: str) -> float:
+    started = time.perf_counter()
+    with closing(open_store(system, location)) as store:
+        events = store.read("last")
+        seconds = time.perf_counter() - started
+    check(store, events, SMALL_EVENTS[: workloads.STREAM_EVENTS])
+    return seconds * 1000
+
+
+def run(options: measure.Options) -> None:
+    """Print the tables for local files, and for PostgreSQL at each distance."""
+    print("\nA ratio is the journal's figure divided by that of the system on its left, as min / median / max.")
+    systems = ["journal"]
+    if version := measure.installed_version("eventsourcing"):
+        print(f"For local files, the journal uses LMDB and eventsourcing {version} uses SQLite.")
+        systems.append("eventsourcing")
+    Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"]).run(with_open=True)
+    if not (measure.installed_version("psycopg") and programs()):
+        print("\nSkipped the events on PostgreSQL, which need psycopg and a PostgreSQL installation.")
+        return
+    if version:
+        systems.append("eventsourcing with functions")
+    with servers.primary(options.disk) as cluster:
+        for milliseconds in options.round_trips_ms:
+            title = f"PostgreSQL with a delay of {milliseconds:g} ms" if milliseconds else "PostgreSQL"
+            with servers.distant(cluster, milliseconds) as url:
+                comparison = Comparison(options, title, systems, url)
+                comparison.run(with_open=milliseconds == min(options.round_trips_ms))
