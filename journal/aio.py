@@ -16,7 +16,6 @@ from collections.abc import (
     Iterator,
 )
 from functools import partial
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, Self, TypeVar, cast, overload
 from uuid import UUID
 
@@ -35,7 +34,7 @@ from journal._core.requests import Steps
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.async_driver import AsyncRuntime, running_loop
 from journal._runtime.attempts import AsyncSignal
-from journal._runtime.handle import Handle, JournalBase
+from journal._runtime.handle import Handle, JournalBase, OpenOptions
 from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal._store import Reader
 from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
@@ -69,7 +68,7 @@ def open_async(path: str | os.PathLike[str], **options: Any) -> Opening:
     """
     arguments = inspect.signature(open_async).bind(path, **options)
     arguments.apply_defaults()
-    return Opening(partial(Handle, SimpleNamespace(**arguments.arguments)))
+    return Opening(partial(Handle, OpenOptions(**arguments.arguments)))
 
 
 class Opening:

@@ -13,7 +13,6 @@ from collections.abc import (
 )
 from functools import partial
 from itertools import chain
-from types import SimpleNamespace
 from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
@@ -31,7 +30,7 @@ from journal._core.requests import Steps
 from journal._core.validation import check_bool
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT
 from journal._runtime.attempts import Signal
-from journal._runtime.handle import Handle, JournalBase, check_directory
+from journal._runtime.handle import Handle, JournalBase, OpenOptions, check_directory
 from journal._runtime.sync_driver import SyncDriver
 from journal._store import Reader
 from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
@@ -134,7 +133,31 @@ def open(  # noqa: A001 - used as journal.open
             process in another PID namespace has the same PID.
         UnsupportedFormatError: The directory holds other files, another format or a corrupt data file.
     """
-    return Journal(Handle(SimpleNamespace(**locals())))
+    options = OpenOptions(
+        path=path,
+        operation=operation,
+        state=state,
+        validate=validate,
+        authorize=authorize,
+        upcast=upcast,
+        readonly=readonly,
+        create=create,
+        map_size=map_size,
+        max_size=max_size,
+        wait_timeout=wait_timeout,
+        clock=clock,
+        logger=logger,
+        grace=grace,
+        run_timeout=run_timeout,
+        inline_reconcile=inline_reconcile,
+        enc_hook=enc_hook,
+        dec_hook=dec_hook,
+        redact=redact,
+        schema=schema,
+        failover=failover,
+        connect=connect,
+    )
+    return Journal(Handle(options))
 
 
 class Journal(JournalBase):

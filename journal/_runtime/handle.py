@@ -8,9 +8,8 @@ import math
 import os
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from types import SimpleNamespace
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 import msgspec
@@ -43,7 +42,7 @@ from journal.errors import (
     JournalUsageError,
 )
 from journal.values import Stats
-from recovery.retry import to_seconds
+from recovery.retry import Duration, to_seconds
 
 T = TypeVar("T")
 
@@ -59,10 +58,37 @@ class _Backend(_store.Store, _store.Maintenance, Protocol):
     """A store that also has the maintenance operations."""
 
 
-class Handle:
-    """The object behind a `Journal` or `AsyncJournal`. `options` has the arguments of `journal.open`, not yet checked."""
+class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The arguments of `journal.open`, which documents them and has their defaults. `Handle` checks them."""
 
-    def __init__(self, options: SimpleNamespace) -> None:
+    path: str | os.PathLike[str]
+    operation: object
+    state: hooks.Reducer | None
+    validate: Callable[[Any, Any], Any] | None
+    authorize: Callable[[str, Any, Any], bool | str] | None
+    upcast: Mapping[str | int, Callable[[Any], Any]] | None
+    readonly: bool
+    create: bool
+    map_size: int
+    max_size: int | None
+    wait_timeout: Duration
+    clock: Callable[[], int]
+    logger: object
+    grace: Duration
+    run_timeout: Duration | None
+    inline_reconcile: bool
+    enc_hook: Callable[[Any], Any] | None
+    dec_hook: Callable[[Any, Any], Any] | None
+    redact: Callable[[str], str] | None
+    schema: str | None
+    failover: str | None
+    connect: Callable[[], Any] | None
+
+
+class Handle:
+    """The object behind a `Journal` or `AsyncJournal`."""
+
+    def __init__(self, options: OpenOptions) -> None:
         _check_options(options)
         path, readonly, redact = options.path, options.readonly, options.redact
         wait_timeout = to_seconds(options.wait_timeout, "wait_timeout")
@@ -131,7 +157,7 @@ class Handle:
                 )
         self.wait_timeout = wait_timeout
         self.forget_after: int | None = None  # An `App` sets this to its option, in nanoseconds.
-        self.inline_reconcile: bool = options.inline_reconcile
+        self.inline_reconcile = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)
         self.pool = ThreadPool()
@@ -367,7 +393,7 @@ class JournalBase:
         return self._store.journal_id
 
 
-def _check_options(options: SimpleNamespace) -> None:
+def _check_options(options: OpenOptions) -> None:
     """Check the arguments of `journal.open` that are not checked where they are used."""
     for name in ("readonly", "create", "inline_reconcile"):
         check_bool(getattr(options, name), name)
