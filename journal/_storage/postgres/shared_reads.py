@@ -30,6 +30,7 @@ class SharedReads:
         self._session = session
         self._sql = sql
         self._connection_lock = threading.RLock()
+        self._thread_ids: list[int] = []  # one for each call of `turn` that holds the lock or waits for it
         self._next = _Request()
 
     def read(self, queries: Sequence[bytes], basis: Basis | None = None) -> list[msgspec.Raw]:
@@ -39,7 +40,7 @@ class SharedReads:
         """
         since, request = time.monotonic(), self._next
         # A signal handler must not wait for a sender that waits for the read which the signal has interrupted.
-        if self._connection_lock._is_owned():  # type: ignore[attr-defined]  # noqa: SLF001 - as in `Condition`
+        if threading.get_ident() in self._thread_ids:
             request = _Request()
         elif len(request.unsent) >= _QUERIES_MAX:
             request = self._next = _Request()
@@ -65,10 +66,16 @@ class SharedReads:
     def turn(self, since: float) -> Iterator[None]:
         """Wait for the connection. Raise `JournalUnavailableError` if the time, counted from `since`, is then up."""
         client = self._session.client
-        with self._connection_lock:
-            if time.monotonic() > since + max(client.retry_seconds, REPLY_SECONDS):
-                raise JournalUnavailableError(client.address.location, "timed out waiting for earlier reads")
-            yield
+        # A signal handler can run between any two lines, so the ID is listed for longer than the lock is held.
+        # If an interrupt leaves it in the list, this thread only stops sharing its reads.
+        self._thread_ids.append(threading.get_ident())
+        try:
+            with self._connection_lock:
+                if time.monotonic() > since + max(client.retry_seconds, REPLY_SECONDS):
+                    raise JournalUnavailableError(client.address.location, "timed out waiting for earlier reads")
+                yield
+        finally:
+            self._thread_ids.remove(threading.get_ident())
 
 
 _Answer = tuple[Reply, dict[bytes, msgspec.Raw]]
