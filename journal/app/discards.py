@@ -17,12 +17,12 @@ class Branch:
     """A task or thread that an async handler has started. Its result stands for its last call, and for later branches.
 
     The handler's code in the branch has seen the outcomes of the earlier calls. `is_cleaning_up` is whether the branch
-    was started while the handler was cleaning up. `is_cancelled` is whether its task was asked to stop.
+    was started while the handler was cleaning up. `is_asked_to_stop` is whether its running task got a `cancel`.
     """
 
     def __init__(self, parent: Branch | None, *, is_cleaning_up: bool) -> None:
         self.is_cleaning_up = is_cleaning_up
-        self.is_cancelled = False
+        self.is_asked_to_stop = False
         self._last: tuple[Execution, OpenCall] | None = None
         self._children: list[Branch] = []
         self._is_discarded = False
@@ -46,7 +46,7 @@ class Branch:
 
     def discard_deferred(self) -> None:
         """Note that a task's result is discarded, if its cancellation waits for its call or for that of an inner task."""
-        if not self.is_cancelled:
+        if not self.is_asked_to_stop:
             return
         if self._last is not None:
             execution, open_call = self._last
@@ -91,7 +91,7 @@ class BranchTask(asyncio.Task[Any]):
     def cancel(self, *arguments: Any, **options: Any) -> bool:
         """Cancel the task, and note if that drops its result."""
         is_running = super().cancel(*arguments, **options)
-        self.branch.is_cancelled = is_running
+        self.branch.is_asked_to_stop = is_running
         # A cancelled `gather` passes its `msg=` on to all its tasks, even the finished ones.
         is_gather = self._waiter is not None and "msg" in options
         # The `wait_for` of Python 3.11 waits with a `partial`, and drops the result if it is cancelled itself.

@@ -22,7 +22,7 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord)
     """
     if execution.job.cancellation is None:
         return
-    history, may_be_cleanup = execution.history, execution.is_cancelled
+    history, may_be_cleanup = execution.history, execution.has_raised_cancelled
     number = execution.count_use(("cleanup", call_id(call)))
     key = encode_key((call.kind, digest(call.key).hex(), number))
     cleanup = execution.new_call(open_call, "cleanup", key, call.name)
@@ -61,7 +61,7 @@ def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRec
     def goes_first(other: OpenCall) -> bool:
         # An open effect may yet turn out to be uncertain. The handler's own task is the best place to raise.
         is_recorded = other.call is not None and other.cleanup is None
-        return not execution.is_cancelled and (is_recorded or other.is_main)
+        return not execution.has_raised_cancelled and (is_recorded or other.is_main)
 
     if is_new and history.cleanup:
         yield from replay.wait_until_last(open_call)
@@ -81,5 +81,5 @@ def _raise_cancelled(execution: Execution, open_call: OpenCall, cleanup: CallRec
     if is_new:
         yield from execution.recorder.record(cleanup, answer=())
     replay.reach(name)
-    execution.is_cancelled = True
+    execution.has_raised_cancelled = True
     raise errors.Cancelled(execution.job.cancellation and execution.job.cancellation.reason)

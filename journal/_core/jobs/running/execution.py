@@ -81,7 +81,7 @@ class Execution:
         last_seen: The highest position of an outcome that the handler has got.
         is_live: Whether the execution has written or run anything.
         has_returned: Whether the handler's own function has returned.
-        is_cancelled: Whether a call has raised `Cancelled`.
+        has_raised_cancelled: Whether a call has raised `Cancelled`.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
@@ -121,7 +121,7 @@ class Execution:
         self.last_seen = 0
         self.is_live = False
         self.has_returned = False
-        self.is_cancelled = False
+        self.has_raised_cancelled = False
         self.is_dry = is_dry
         self.is_stopping = is_stopping
         self.on_suspend: Callable[[], None] = lambda: None
@@ -418,7 +418,7 @@ class Execution:
         if self.replay.waits_for_timer():
             return True
         waits = self.replay.blocked.copy()
-        if self.is_cancelled and any(call.cleanup or call.is_cleaning_up for call in waits):
+        if self.has_raised_cancelled and any(call.cleanup or call.is_cleaning_up for call in waits):
             return True  # A branch has to clean up.
         return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits.values())
 
@@ -444,7 +444,7 @@ class Execution:
     def ending(self, result: bytes | None = None) -> Ending:
         """Return the most important of the `endings`. If there is none, the job completes with `result`."""
         ending = max(self.endings, key=_precedence, default=Ending(event="complete", result=result))
-        if ending.event == "complete" and self.is_cancelled:
+        if ending.event == "complete" and self.has_raised_cancelled:
             ending = Ending(event="cancel")
         return replace(
             ending,

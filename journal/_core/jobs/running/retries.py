@@ -301,7 +301,7 @@ def ends_job(execution: Execution, error: BaseException) -> bool:
     if isinstance(error, BaseExceptionGroup):
         return all(ends_job(execution, member) for member in error.exceptions)
     if isinstance(error, errors.Cancelled):
-        return execution.is_cancelled
+        return execution.has_raised_cancelled
     is_listed = isinstance(error, execution.handler.permanent)
     return is_listed and not isinstance(error, _NEVER_PERMANENT) and not is_misuse(error)
 
