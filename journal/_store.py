@@ -171,6 +171,10 @@ class Write(msgspec.Struct, gc=False):
     traces: dict[str, str] | None = None
 
 
+DecisionCache = dict[object, Any]
+"""What the decisions of one commit share. Each key is the class of its value, or a tuple that starts with the class."""
+
+
 class Decision(msgspec.Struct, frozen=True):
     """A write that `decide` computes from reads. The store applies it only while the data that was read is unchanged.
 
@@ -186,7 +190,7 @@ class Decision(msgspec.Struct, frozen=True):
             Its write must have no operations and no rewrites.
     """
 
-    decide: Callable[[Reader, dict[Any, Any]], Write]
+    decide: Callable[[Reader, DecisionCache], Write]
     merges: bool = False
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -75,13 +76,13 @@ def _extend(write: _store.Write, extra: _store.Write) -> _store.Write:
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     ctx: Context,
     hooks: Hooks,
-    stream: Any,
-    operations: Any,
-    actor: Any,
-    expected: Any,
+    stream: str,
+    operations: Iterable[tuple[str | UUID, Any]] | Encoded,
+    actor: str,
+    expected: int | None,
     schema: Schema | None = None,
     *,
-    replica: Any = None,
+    replica: str | None = None,
 ) -> Steps[list[_Result]]:
     """Append `(op_id, operation)` pairs atomically. If given, `schema` encodes them instead of `hooks.schema`.
 
@@ -96,7 +97,7 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     schema = schema or hooks.schema
     commit, parent = None, None
-    if type(operations) is Encoded:
+    if isinstance(operations, Encoded):
         op_ids, drafts = list(operations.drafts), operations.drafts
         commit, parent = operations.commit, operations.parent
     else:
@@ -112,10 +113,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
             records.append(OperationRecord(stream, number, op_id, actor, at, _store.digest(payload), payload))
         if expected is None and replica is None and not hooks.run_on_append:
             write = _store.Write(guards, records)
-            reply: Any = (yield from commit(write, records)) if commit else (yield write)
+            reply: _store.Receipt | _store.Conflict = (yield from commit(write, records)) if commit else (yield write)
         else:
             reply = yield from _commit_checked(hooks, guards, records, expected, commit, replica=replica)
-        if type(reply) is _store.Receipt:
+        if isinstance(reply, _store.Receipt):
             sequence, offset = reply.sequence, reply.position - reply.sequence
             for op_id, (_, value) in new.items():
                 results[op_id] = Committed(stream, sequence, sequence + offset, op_id, actor, at, value, False, number)
@@ -133,7 +134,9 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     return _in_order(op_ids, results)
 
 
-def encode_operations(schema: Schema, stream: str, operations: Any) -> tuple[list[str], dict[str, Draft]]:
+def encode_operations(
+    schema: Schema, stream: str, operations: Iterable[tuple[str | UUID, Any]]
+) -> tuple[list[str], dict[str, Draft]]:
     """Encode `(op_id, operation)` pairs. Return `(all op_ids in order, {op_id: (JSON, value decoded from it)})`."""
     op_ids: list[str] = []
     drafts: dict[str, Draft] = {}
@@ -171,7 +174,7 @@ def _commit_checked(
     """
     stream = records[0].stream
 
-    def decide(loaded: State | None, reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
+    def decide(loaded: State | None, reader: _store.Reader, cache: _store.DecisionCache) -> _store.Write:
         binding = replicas.bind(reader, replica, records[0])
         stream_row, epoch_row, *identities = reader.get([_store.STREAMS + stream.encode(), *guards])
         epoch, sequence = epoch_of(epoch_row), sequence_of(stream_row)

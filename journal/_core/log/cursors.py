@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from journal import _store
 from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
@@ -14,7 +12,7 @@ from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Cursor, SavedCursor
 
 
-def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None]:
+def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Steps[None]:
     """Save a named cursor. Raise if it is outside the log, or if an operation after it was compacted."""
     key = cursor_key(name)
     row = CursorRow(check_int(cursor, "cursor"), check_optional_stream(stream), ctx.now())
@@ -28,18 +26,18 @@ def save_cursor(ctx: Context, name: Any, cursor: Any, stream: Any) -> Steps[None
     yield _store.Decision(decide)
 
 
-def read_cursor(reader: _store.Reader, name: Any) -> Cursor:
+def read_cursor(reader: _store.Reader, name: str) -> Cursor:
     """Read a saved cursor, or 0."""
     (row,) = reader.get([cursor_key(name)])
     return Cursor(0 if row is None else _store.decode_row(row, CursorRow).cursor)
 
 
-def delete_cursor(name: Any) -> Steps[None]:
+def delete_cursor(name: str) -> Steps[None]:
     """Delete a saved cursor if it exists."""
     yield _store.Write(rows=[(cursor_key(name), None)], space_class=_store.SpaceClass.CLEANUP)
 
 
-def cursor_key(name: Any) -> bytes:
+def cursor_key(name: str) -> bytes:
     """Validate a cursor's name and return the key of its row."""
     return _store.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
 

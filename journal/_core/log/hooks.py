@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar, copy_context
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 import msgspec
 
@@ -115,11 +115,11 @@ class Hooks:
         redact: Callable[[str], str] | None,
         state_cache: _StateCache,
         *,
-        operation: Any,
-        state: Any,
-        validate: Any,
-        authorize: Any,
-        upcast: Any,
+        operation: object,
+        state: Reducer | None,
+        validate: Callable[[Any, Any], object] | None,
+        authorize: Callable[[str, Any, Any], bool | str] | None,
+        upcast: Mapping[str | int, Callable[[Any], Any]] | None,
     ) -> None:
         if state is not None:
             if not isinstance(state, Reducer):
@@ -130,7 +130,7 @@ class Hooks:
         if authorize is not None:
             check_function(authorize, "authorize", ("actor", "operation", "state"))
         self.schema = Schema(codec, operation, _check_upcasts(upcast), redact)
-        self.reducer: Reducer | None = state
+        self.reducer = state
         self.state_codec = codec.json if state is None else codec.of(state.type, "Reducer: type")
         self.run_on_append = state is not None or validate is not None or authorize is not None
         self.states = state_cache
@@ -155,8 +155,8 @@ class Hooks:
             if result is not True:
                 raise OperationRefusedError(stream, op_id, actor, result or "rejected by authorize")
 
-    def reduce(self, subject: Subject, name: str, *arguments: Any) -> bytes:
-        """Call the `Reducer` function `name` (`initial`, `apply` or `upgrade`), and return the new state as JSON."""
+    def reduce(self, subject: Subject, name: Literal["initial", "apply", "upgrade"], *arguments: object) -> bytes:
+        """Call the `Reducer` function `name`, and return the new state as JSON."""
         state = self._call(subject, name, getattr(self.reducer, name), *arguments)
         try:
             return self.state_codec.dump(state, VALUE_BYTES_MAX)[0]
@@ -166,7 +166,7 @@ class Hooks:
     def _decode(self, payload: bytes, state: bytes | None) -> tuple[Any, Any]:
         return self.schema.decode(payload), None if state is None else self.state_codec.load(state)
 
-    def _call(self, subject: Subject, name: str, hook: Callable[..., Any], *arguments: Any) -> Any:
+    def _call(self, subject: Subject, name: str, hook: Callable[..., object], *arguments: object) -> object:
         try:
             result = hook(*arguments)
         except Exception as error:
@@ -181,7 +181,7 @@ def _invalid(subject: Subject, reason: str) -> InvalidOperationError:
     return InvalidOperationError(stream, op_id, reason, position, was_read=position is not None)
 
 
-def _check_upcasts(upcast: Any) -> dict[str | int, Callable[[Any], Any]]:
+def _check_upcasts(upcast: Mapping[str | int, Callable[[Any], Any]] | None) -> dict[str | int, Callable[[Any], Any]]:
     if upcast is None:
         return {}
     if not isinstance(upcast, Mapping):
@@ -196,7 +196,7 @@ def _check_upcasts(upcast: Any) -> dict[str | int, Callable[[Any], Any]]:
 is_inside: Final = ContextVar("journal_hook", default=False)
 
 
-def as_hook(function: Callable[..., T], *arguments: Any) -> T:
+def as_hook(function: Callable[..., T], *arguments: object) -> T:
     """Return `function(*arguments)`. While it runs, calls of any journal raise, because they could deadlock."""
     context = copy_context()  # with a copy, an interrupt cannot leave the variable set
     context.run(is_inside.set, True)

@@ -11,7 +11,8 @@ import contextlib
 from collections.abc import Iterator
 from itertools import groupby
 from operator import methodcaller
-from typing import Any, Final
+from typing import Any, Final, cast
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -59,7 +60,7 @@ class _TakenError(Exception):
     """Another handle has drained an entry."""
 
 
-def new_entry(ctx: Context, schema: Schema, stream: Any, item: tuple[Any, Any], actor: Any) -> OutboxRow:
+def new_entry(ctx: Context, schema: Schema, stream: str, item: tuple[str | UUID, Any], actor: str) -> OutboxRow:
     """Check a pair of op_id and operation as `append` does, and return its `OutboxRow`."""
     stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     (op_id,), drafts = append.encode_operations(schema, stream, [item])
@@ -167,13 +168,16 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
     by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}
 
-    def commit(request: _store.Write | _store.Decision, operations: list[OperationRecord]) -> Steps[Any]:
+    def commit(
+        request: _store.Write | _store.Decision, operations: list[OperationRecord]
+    ) -> Steps[_store.Receipt | _store.Conflict]:
         options = [
             record
             for operation in operations
             for record in _job_options(operation, *by_id[operation.op_id], lost_until)
         ]
-        return (yield _deleting(entries, append.extended(request, _store.Write(records=options))))
+        decision = _deleting(entries, append.extended(request, _store.Write(records=options)))
+        return cast("_store.Receipt | _store.Conflict", (yield decision))
 
     first = entries[0][1]
     results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, commit), first.actor, None)
@@ -200,7 +204,7 @@ def _deleting(entries: _Entries, request: _store.Write | _store.Decision) -> _st
     """Return a decision that applies `request` and deletes `entries`, or raises `_TakenError` if an entry is gone."""
     keys = [key for key, _ in entries]
 
-    def decide(reader: _store.Reader, cache: dict[Any, Any]) -> _store.Write:
+    def decide(reader: _store.Reader, cache: _store.DecisionCache) -> _store.Write:
         # Compare the content too. After a failover, a new entry can have the ID of a lost one.
         if [(row.key, entry_of(row)) for row in reader.get(keys) if row] != entries:
             raise _TakenError
@@ -231,7 +235,7 @@ def list_entries(reader: _store.Reader) -> list[OutboxEntry]:
     ]
 
 
-def resolve_refused(entry_id: Any, *, retry: bool) -> Steps[bool]:
+def resolve_refused(entry_id: int, *, retry: bool) -> Steps[bool]:
     """Move a refused entry back to the outbox if `retry` is set, or else delete it. Return whether it existed."""
     suffix = _store.pack_u64(min(check_int(entry_id, "entry_id", 1), 1 << 63))
 

@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 from functools import partial
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final
 
 from journal import _store
 from journal._core.log import outbox, streams as log_streams
@@ -23,7 +23,7 @@ from journal._format.records import PrunedRecord, is_erased
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
-from recovery.retry import to_seconds
+from recovery.retry import Duration, to_seconds
 
 WAIT_INTERVAL_SECONDS: Final = 0.1
 """The longest pause between polls. Many callers may wait for hours."""
@@ -34,7 +34,7 @@ def head(reader: _store.Reader) -> Cursor:
     return Cursor(reader.head())
 
 
-def wait(ctx: Context, hooks: Hooks, after: Any, timeout: Any) -> Steps[Cursor]:
+def wait(ctx: Context, hooks: Hooks, after: int, timeout: Duration | None) -> Steps[Cursor]:
     """Return the head once it is past `after`, or when the timeout expires."""
     seconds = math.inf
     if timeout not in (None, math.inf):
@@ -86,29 +86,29 @@ def _stream_name(reader: _store.Reader, row: _store.Row[None]) -> str:
     return name
 
 
-def sequence(reader: _store.Reader, stream: Any) -> int:
+def sequence(reader: _store.Reader, stream: str) -> int:
     """Return a stream's last sequence, or 0."""
     _, last = log_streams.read_stream(reader, check_stream(stream))
     return last
 
 
-def epoch(reader: _store.Reader, stream: Any) -> int:
+def epoch(reader: _store.Reader, stream: str) -> int:
     """Return the number of a stream's current epoch."""
     return log_streams.read_epoch(reader, check_stream(stream)).number
 
 
-def floor(reader: _store.Reader, stream: Any) -> Cursor:
+def floor(reader: _store.Reader, stream: str | None) -> Cursor:
     """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
     return Cursor(log_streams.read_floor(reader, check_optional_stream(stream)))
 
 
-def check_range(stream: Any, after: Any) -> tuple[str | None, int]:
+def check_range(stream: str | None, after: int) -> tuple[str | None, int]:
     """Return the valid `stream` and `after` arguments of `read` or `follow`."""
     return check_optional_stream(stream), check_int(after, "cursor")
 
 
 def operation_pages(
-    reader: _store.Reader, schema: Schema, stream: Any, after: Any, limit: Any
+    reader: _store.Reader, schema: Schema, stream: str | None, after: int, limit: int | None
 ) -> Iterator[list[Committed]]:
     """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
     stream, after = check_range(stream, after)

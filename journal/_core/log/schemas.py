@@ -111,7 +111,7 @@ class Schema:
         except (TypeMismatchError, ValueRejectedError) as error:
             raise TypeMismatchError(f"upcast[{seen[-1]!r}] returned an invalid operation: {error}") from error
 
-    def _tag_of(self, value: Any) -> Any:
+    def _tag_of(self, value: object) -> str | int | None:
         if self._is_array_like:
             tag = value[0] if isinstance(value, list) and value else None
         else:

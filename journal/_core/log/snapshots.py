@@ -30,7 +30,7 @@ class StaleStateError(Exception):
     """Raised if computing a state would hold the writer lock too long. Call `Projector.catch_up`, then retry."""
 
 
-def load(hooks: Hooks, stream: Any) -> Steps[Loaded[Any]]:
+def load(hooks: Hooks, stream: str) -> Steps[Loaded[Any]]:
     """Return a stream's state after its last operation."""
     state = yield from Projector(hooks, check_stream(stream)).catch_up()
     return Loaded(hooks.state_codec.load(state.json), Cursor(state.position if state.sequence else 0), state.sequence)
@@ -251,5 +251,5 @@ def _latest(epoch: Epoch, *states: State | None) -> State | None:
     return None if epoch.is_state_erased else max(usable, key=attrgetter("sequence"), default=None)
 
 
-def _run_hooks(function: Callable[..., Any], *arguments: Any) -> Callback:
+def _run_hooks(function: Callable[..., object], *arguments: object) -> Callback:
     return Callback(as_hook, (function, *arguments))
