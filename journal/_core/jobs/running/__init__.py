@@ -8,7 +8,8 @@
     cancellation chooses the call that raises `Cancelled`
     recording    writes the record of a call; in a job, only while the claim is valid
     blocking     the one way in which a call waits; the job is suspended once every branch is blocked
-    retries      counts attempts, schedules the next one, and holds what all calls of effects and steps share
+    retries      counts attempts, tells how one has failed, and schedules the next
+    base_call    what all calls of effects and steps share
     job_calls    what those calls share if a handler makes them
 
 There is one module for each kind of call:

@@ -19,8 +19,9 @@ from journal._core.jobs.limits.limits import review_counts
 from journal._core.jobs.limits.permits import Delayed, Permit
 from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, CallSpec
 from journal._core.jobs.model.states import supersede, sweep
+from journal._core.jobs.running.base_call import BaseCall, C
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, C, Call, Failure, is_permanent
+from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, Failure, is_permanent
 from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
@@ -80,7 +81,7 @@ def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps
             raise errors.LimitExceededError(delayed.name() or permit.spec.name, delayed.retry_at) from None
 
 
-class _CallOutsideJob(Call[C]):
+class _CallOutsideJob(BaseCall[C]):
     """A call by the application, or inside an effect or step. `arguments` is the JSON of the stored `values`."""
 
     def __init__(self, app: AppContext, call: C, spec: CallSpec, values: Any, arguments: bytes | None = None) -> None:

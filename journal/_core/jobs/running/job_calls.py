@@ -6,17 +6,18 @@ from collections.abc import Callable
 from typing import Any
 
 from journal._core.jobs.model.declarations import CallSpec
+from journal._core.jobs.running.base_call import BaseCall, C
 from journal._core.jobs.running.branches import OpenCall
 from journal._core.jobs.running.cancellation import check_cancelled
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.matching import Identity
 from journal._core.jobs.running.path import check_call
 from journal._core.jobs.running.recording import JobRecorder
-from journal._core.jobs.running.retries import Budget, C, Call
+from journal._core.jobs.running.retries import Budget
 from journal._core.requests import Steps
 
 
-class CallInJob(Call[C]):
+class CallInJob(BaseCall[C]):
     """A call by a handler. `arguments` is the JSON of those `values` that are stored.
 
     `identity` is `None` if the function has `once_per`.

@@ -1,10 +1,10 @@
-"""Counts attempts and schedules the next one. Also what all calls of effects and steps share, inside a job or not."""
+"""Counts attempts and schedules the next one. `AppCall` tells how an attempt of an effect has failed."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
-from typing import Any, Final, Generic, TypeVar
+from collections.abc import Iterator
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -15,12 +15,11 @@ from journal._core.effects import protocol
 from journal._core.effects.calls import EffectCall, Progress, Refusal
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
 from journal._core.effects.ledger import is_open, record_of
-from journal._core.effects.steps import StepCall
-from journal._core.jobs.limits.permits import Delayed, Permit
+from journal._core.jobs.limits.permits import Delayed
 from journal._core.jobs.model.declarations import CallSpec
+from journal._core.jobs.running.base_call import BaseCall
 from journal._core.jobs.running.branches import call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
-from journal._core.jobs.running.recording import Recorder
 from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.requests import Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
@@ -28,8 +27,6 @@ from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkRea
 from journal._store import Conflict, Receipt, Row, Write
 from journal._support.marks import is_after_action, is_misuse, is_nested
 from recovery.retry import Retry
-
-C = TypeVar("C", bound=EffectCall | StepCall)
 
 THROTTLED_NS_MAX: Final = 86_400 * 1_000_000_000
 """`RetryAfter` uses no attempts, so a call is exhausted once its delays add up to this. Other waits do not count."""
@@ -80,24 +77,7 @@ def is_permanent(spec: CallSpec, error: BaseException) -> bool:
     return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | errors.RetryAfter)
 
 
-class Call(Generic[C]):
-    """One call of an app's effect or step. `record` is what it stores if it has no record yet.
-
-    `values` returns its arguments by name. It and `in_job` are for the `Permit`.
-    """
-
-    def __init__(
-        self, recorder: Recorder, call: C, spec: CallSpec, record: CallRecord, values: Callable[[], Any], **in_job: Any
-    ) -> None:
-        self.app = recorder.app
-        self.recorder = recorder
-        self.call = call
-        self.spec = spec
-        self.record = record
-        self.permit = Permit(self.app, spec, call.encoded_key, values, **in_job)
-
-
-class AppCall(Call[EffectCall], ABC):
+class AppCall(BaseCall[EffectCall], ABC):
     """The base of an app's effect calls. Subclasses complete it to a `Supervisor`, which documents the methods.
 
     Attributes:
