@@ -121,7 +121,7 @@ class OperationPage(msgspec.Struct, frozen=True):
 
 
 class SpaceClass(IntEnum):
-    """How much of a store's reserved space a write may use."""
+    """How much of a store's headroom, the space that it keeps for outcomes and cleanup, a write may use."""
 
     NEW_WORK = 0
     OUTCOME = 1

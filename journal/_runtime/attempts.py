@@ -164,7 +164,7 @@ def current_attempt() -> Attempt:
 
 
 def use_helper(name: str) -> RunningAttempt:
-    """Reserve the current attempt for a helper from `journal.contrib`, whose `NotPerformed` applies to all of it.
+    """Give the current attempt to a helper from `journal.contrib`, whose `NotPerformed` applies to all of it.
 
     Raises:
         RuntimeError: The caller is not in an effect, is in a lookup, or has already used a helper in this attempt.

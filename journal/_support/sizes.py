@@ -15,7 +15,7 @@ LABELS_MAX: Final = 8
 """Each label is an index row, and part of every record of its job."""
 
 PROOF_BYTES_MAX: Final = 65_536
-"""Bytes of JSON in a proof. Proofs are small so that they fit into the space reserved for outcomes."""
+"""Bytes of JSON in a proof. Proofs are small so that they fit into the headroom for outcomes."""
 VALUE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Bytes of JSON in an operation, a state, or the result of `run_effect` or `step`."""
 VALUE_DEPTH_MAX: Final = 128

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal
-from journal._storage.lmdb.reserve import OUTCOME_BYTES
+from journal._storage.lmdb.headroom import OUTCOME_BYTES
 from journal.errors import JournalFullError
 from tests.support.journals import accept, leave_open
 from tests.support.platforms import needs_rlimit

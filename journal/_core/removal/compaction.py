@@ -107,9 +107,9 @@ class _Compaction(msgspec.Struct, frozen=True):
         record = records.CompactionRecord(
             self.stream, epoch.number, at, epoch.position, epoch.start, floor, self.through, epoch.is_state_erased
         )
-        fits_reserve = state is None or len(state.json) <= PROOF_BYTES_MAX
+        fits_headroom = state is None or len(state.json) <= PROOF_BYTES_MAX
         return _store.Write(
-            {}, [record], rows, _store.SpaceClass.CLEANUP if fits_reserve else _store.SpaceClass.NEW_WORK
+            {}, [record], rows, _store.SpaceClass.CLEANUP if fits_headroom else _store.SpaceClass.NEW_WORK
         )
 
     def _drops(self, reader: _store.Reader, position: int) -> bool:

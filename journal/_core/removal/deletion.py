@@ -33,7 +33,7 @@ class Deletion:
     Args:
         reader: The store.
         at: The current time.
-        is_smallest: Whether the batch cannot be split. It then has no size limit, and may use the reserved space.
+        is_smallest: Whether the batch cannot be split. It then has no size limit, and may use the store's headroom.
 
     Attributes:
         weight: The weight of the records that were read.

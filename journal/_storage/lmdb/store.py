@@ -20,8 +20,8 @@ from journal._format.records import FORMAT_VERSION, Header, MoveRow, RestoredRow
 from journal._storage.lmdb import backup, fork, locking, owners, pages, paths, vacuum, verify
 from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
 from journal._storage.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
+from journal._storage.lmdb.headroom import Headroom
 from journal._storage.lmdb.reader import Item, Snapshot
-from journal._storage.lmdb.reserve import Reserve
 from journal._storage.lmdb.writer import Batch
 from journal._storage.transfer import MOVE_KEY, check_usable
 from journal._support import files, locks, system
@@ -111,7 +111,7 @@ class LmdbStore(_store.Store):
         if not environment.readonly:
             paths.clean_up(directory)
             self._lock = locking.WriterLock(directory, environment.descriptors[paths.WRITER_LOCK_FILE])
-            self._reserve = Reserve(environment)
+            self._headroom = Headroom(environment)
             self.owner, self._process = owners.claim(environment.descriptors[paths.OWNERS_FILE])
 
     def head(self) -> int:
@@ -172,7 +172,7 @@ class LmdbStore(_store.Store):
 
     def is_full(self) -> bool:
         """Return whether the last new work was refused for lack of space, or the disk is full."""
-        return bool(self.owner and self._reserve.is_full) or paths.is_disk_full(self.location)
+        return bool(self.owner and self._headroom.is_full) or paths.is_disk_full(self.location)
 
     def in_transaction(self) -> bool:
         """Return whether the calling thread is inside an LMDB transaction."""
@@ -251,7 +251,7 @@ class LmdbStore(_store.Store):
             owners.register(snapshot, environment.descriptors[paths.OWNERS_FILE], self.owner, self._process)
             batch.touched += 1
         if batch.writers:
-            self._reserve.admit(txn, batch, info, batch.head - head)
+            self._headroom.admit(txn, batch, info, batch.head - head)
         batch.txn_id = txn_id
 
     def _is_committed(self, batch: Batch) -> bool:
@@ -267,7 +267,7 @@ class LmdbStore(_store.Store):
     def _handle_failure(self, batch: Batch, error: BaseException, *, may_reclaim: bool) -> None:
         """Retry a failed batch with more space or in parts. Writes that still fail get the error as their result."""
         environment, pendings = self._environment, batch.pendings
-        self._reserve.expect_outcome(batch.outcome_bytes)
+        self._headroom.expect_outcome(batch.outcome_bytes)
         if isinstance(error, lmdb.MapFullError):
             try:
                 environment.grow()
@@ -310,7 +310,7 @@ class LmdbStore(_store.Store):
         """Commit an unchanged row if that makes the pages freed by the last commit reusable. Return whether it did."""
 
         def touch(snapshot: Snapshot) -> bool:
-            return self._reserve.has_pending_pages(snapshot) and snapshot.txn.put(HEADER_KEY, self._header)
+            return self._headroom.has_pending_pages(snapshot) and snapshot.txn.put(HEADER_KEY, self._header)
 
         try:
             return self._environment.run(touch, write=True)
@@ -387,7 +387,7 @@ class LmdbStore(_store.Store):
                 self._lock.reset()
                 locking.share_handle_lock(self.location, descriptor)
 
-            self._tail, self._reserve = (-1, self._tail[1], b""), Reserve(environment)
+            self._tail, self._headroom = (-1, self._tail[1], b""), Headroom(environment)
             try:
                 locking.claim_handle_lock(self.location, descriptor)
                 self._lock.acquire(time.monotonic() + self._wait_timeout)

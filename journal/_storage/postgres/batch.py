@@ -112,7 +112,7 @@ class Batch(msgspec.Struct):
                 binary.to_composite(binary.integer(number), binary.composite(query), binary.bytea(digest))
             )
 
-    def reserve(self, write: Write, ranges: Iterable[KeyRange]) -> None:
+    def reserve_keys(self, write: Write, ranges: Iterable[KeyRange]) -> None:
         """Reserve `ranges` and the keys that `write` changes, if it has to be tried again. It must be the last write."""
         changes, _, streams = changes_of(write, 0)
         for low, high in {*ranges, *map(key_range, changes), *map(key_range, streams)}:

@@ -156,7 +156,7 @@ class Writer:
                 cache.clear()
                 continue
             if entry.losses:
-                batch.reserve(write, recorder.ranges if recorder else ())
+                batch.reserve_keys(write, recorder.ranges if recorder else ())
             entries.append(entry)
             if batch.is_closed or batch.size >= _BATCH_BYTES_MAX:
                 break

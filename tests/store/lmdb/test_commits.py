@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._storage.lmdb import environment, locking, pages, paths, reader, reserve, store as store_module, writer
+from journal._storage.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
 from journal._storage.lmdb.store import LmdbStore
 from journal._store import (
     CURSORS,
@@ -137,7 +137,7 @@ def test_reserve_occupies_real_disk_space(
     commit(store, step("a"))
     assert (path / "data.mdb").stat().st_blocks * 512 >= store.sizes()[
         1
-    ] + reserve.OUTCOME_BYTES + reserve.CLEANUP_BYTES
+    ] + headroom.OUTCOME_BYTES + headroom.CLEANUP_BYTES
     assert (path / "lock.mdb").stat().st_blocks * 512 >= (path / "lock.mdb").stat().st_size
 
 
@@ -149,7 +149,7 @@ def test_reserve_occupies_real_disk_space(
         store_module,
         environment,
         locking,
-        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, reserve, files)),
+        *(pytest.param(each, marks=pytest.mark.slow) for each in (writer, reader, headroom, files)),
     ],
 )
 def test_results_are_accurate_after_an_interrupt_at_any_line(

@@ -16,9 +16,9 @@ needs_semaphores = pytest.mark.not_on("linux", "win32", reason="LMDB does not us
 
 DIE_IN_TRANSACTION = """
 import os, signal, sys, journal
-from journal._storage.lmdb.reserve import Reserve
+from journal._storage.lmdb.headroom import Headroom
 
-Reserve.admit = lambda *_: os.kill(os.getpid(), getattr(signal, "SIGKILL", 77))
+Headroom.admit = lambda *_: os.kill(os.getpid(), getattr(signal, "SIGKILL", 77))
 journal.open(sys.argv[1]).append("s", 1, op_id="lost")
 """
 

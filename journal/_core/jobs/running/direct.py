@@ -161,7 +161,7 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     def commit_success(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the outcome, and cancel the workers' later check of this call.
 
-        The new `CallRecord` omits the arguments, which might not fit into the disk space reserved for outcomes.
+        The new `CallRecord` omits the arguments, which might not fit into the store's headroom for outcomes.
         """
         return self.recorder.record(self.record, write, arguments=None, due_at=None)
 

@@ -1,4 +1,4 @@
-"""Keeps space for the outcomes of effects in flight, and for the cleanup of a full journal.
+"""Keeps *headroom*: space for the outcomes of effects in flight, and for the cleanup of a full journal.
 
 A commit is allowed only if enough space remains after it, either allocated past the last page or free within the file.
 A copy-on-write file system (btrfs, ZFS) can still reject a write to allocated space.
@@ -21,11 +21,11 @@ from journal._store import SpaceClass
 from journal._support import files, system
 
 OUTCOME_BYTES: Final = 256 * 1024
-"""Space reserved for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""
+"""Headroom for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""
 CLEANUP_BYTES: Final = 128 * 1024
-"""Reserved for the smallest step of compaction, pruning or retention."""
+"""Headroom for the smallest step of compaction, pruning or retention."""
 CLEANUP_EXTRA_BYTES_MAX: Final = 4 * 1024 * 1024
-"""A step copies more pages in a larger tree, so 1/32 of the file is reserved for it too, up to this size."""
+"""A step copies more pages in a larger tree, so 1/32 of the file is kept for it too, up to this size."""
 STEP_BYTES: Final = 256 * 1024
 """How far the file is extended in advance, so that commits share a system call. Large files use up to 8 times this."""
 RETRY_BYTES: Final = 64 * 1024
@@ -42,7 +42,7 @@ _FREE_LIST_PAGES: Final = 16
 """The pages allowed for updating LMDB's free list in one commit. This exceeds the most that was observed."""
 
 
-class Reserve:
+class Headroom:
     """Preallocates space in a data file, which never shrinks while it is open. Callers hold the writer lock."""
 
     def __init__(self, environment: Environment) -> None:
@@ -58,7 +58,7 @@ class Reserve:
         self._outcome_pages = max(self._outcome_pages, min(size + 16, OUTCOME_BYTES - 1) // self._page_bytes + 1)
 
     def admit(self, txn: Any, batch: Batch, info: dict[str, int], appended: int) -> None:
-        """Check that `batch` leaves enough reserved space for its lowest space class. Extend the file if needed.
+        """Check that `batch` leaves enough headroom for its lowest space class. Extend the file if needed.
 
         `info` is the result of LMDB's `Environment.info`, and `appended` is the number of new log records.
 
@@ -137,7 +137,7 @@ class Reserve:
         size, ahead = os.fstat(descriptor).st_size, wanted + min(max(STEP_BYTES, used // 8), 8 * STEP_BYTES)
         if system.MAP_SETS_FILE_SIZE:  # the rest of the file is a hole, and only LMDB may extend it
             size, ahead = max(self._allocated, used), min(ahead, size)
-        if self._allocated or not files.has_holes(descriptor):  # copying a file can turn its reserve into holes
+        if self._allocated or not files.has_holes(descriptor):  # copying a file can turn its headroom into holes
             self._allocated = size
         code = 0
         for end in (max(size, ahead), max(size, wanted)):
