@@ -190,7 +190,7 @@ def j(open_journal: Callable[..., Journal]) -> Journal:
 
 @pytest.fixture
 def provider(tmp_path: Path) -> FileProvider:
-    return FileProvider(tmp_path / "provider.jsonl")
+    return FileProvider(tmp_path / "provider")
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ from tests.faults.chaos.client import Client
 from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
-from tests.faults.crash.support.lines import read_lines
 from tests.faults.crash.support.processes import Processes
+from tests.support.lines import read_lines
 from tests.support.threads import BackgroundCall
 
 LOAD: Final = 2.5

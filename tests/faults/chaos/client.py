@@ -27,7 +27,7 @@ from tests.faults.chaos import service
 from tests.faults.chaos.faults import Fault, Faults
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
-from tests.faults.crash.support.lines import read_lines
+from tests.support.lines import read_lines
 from tests.support.threads import TIMEOUT_SECONDS
 
 T = TypeVar("T")

@@ -20,8 +20,8 @@ from journal._runtime.handle import import_postgres
 from journal.values import JobInfo
 from tests.faults.chaos.bugs import plant
 from tests.faults.chaos.provider import Request, ask
-from tests.faults.crash.support.lines import append_line
 from tests.faults.crash.support.processes import send_to_parent
+from tests.support.lines import append_line
 
 # All periods are in seconds. They are short, so that many faults outlast them.
 SILENCE: Final = 2

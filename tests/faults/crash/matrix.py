@@ -6,8 +6,8 @@ recover. `test_matrix.py` runs the table, and `page.py` renders it for the docum
 
 from typing import Literal, NamedTuple
 
-from tests.faults.crash.support.provider import Kind
 from tests.faults.crash.support.service import ProviderFailure
+from tests.support.provider import Kind
 
 Point = Literal[
     "after append",

@@ -17,8 +17,8 @@ import msgspec
 import journal
 from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Journal
 from journal.errors import EffectInFlightError, JournalBusyError
-from tests.faults.crash.support.provider import Provider
 from tests.faults.crash.support.service import Acknowledgement, Key, key_of
+from tests.support.provider import FileProvider, message_id
 
 Kind = Literal["once", "idempotent"]
 
@@ -103,8 +103,8 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
                 yield from (msgspec.convert(line, Acknowledgement) for line in Lines(path).read())
 
     @property
-    def provider(self) -> Provider:
-        return Provider(self.root, "queryable")
+    def provider(self) -> FileProvider[str]:
+        return FileProvider(self.root / "queryable", "queryable", message_id)
 
     def deliver(self, key: Key) -> str:
         random_delay()
@@ -117,7 +117,7 @@ class SoakWorkspace(msgspec.Struct, frozen=True):
 
     def deliveries(self) -> dict[str, list[str]]:
         provider = self.provider
-        return {key: provider.messages(key) for key in provider.known_keys()}
+        return {key: provider.deliveries(key) for key in provider.known_keys()}
 
     def intents(self, committed: Committed) -> list[Intent]:
         key = key_of(committed)

@@ -14,7 +14,6 @@ from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerfo
 from journal._core.removal import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.processes import crash
-from tests.faults.crash.support.provider import Kind
 from tests.faults.crash.support.service import (
     STREAM,
     Delivery,
@@ -27,6 +26,7 @@ from tests.faults.crash.support.service import (
 )
 from tests.faults.crash.support.state import CURSOR, GROUP, GROUP_SIZE, recover
 from tests.faults.crash.support.sweep import Act
+from tests.support.provider import Kind
 
 
 class Setup(msgspec.Struct, frozen=True):

@@ -105,12 +105,12 @@ def finish(workspace: Workspace, *days: int) -> dict[str, str]:
 
 def delivered(workspace: Workspace) -> list[str]:
     provider = workspace.provider("authoritative")
-    return sorted(key for key in provider.known_keys() for _ in provider.messages(key))
+    return sorted(key for key in provider.known_keys() for _ in provider.deliveries(key))
 
 
 def calls_by_day(workspace: Workspace) -> Counter[str]:
     calendar = workspace.provider("queryable")
-    return Counter(key.partition("/")[0] for key in calendar.known_keys() for _ in calendar.messages(key))
+    return Counter(key.partition("/")[0] for key in calendar.known_keys() for _ in calendar.deliveries(key))
 
 
 @killed_or_resumed

@@ -13,9 +13,9 @@ import pytest
 import journal
 from journal import Accepted, Signal
 from journal.errors import JournalFullError
-from tests.faults.crash.support.lines import append_line, read_lines
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.faults.crash.support.service import lmdb_of
+from tests.support.lines import append_line, read_lines
 
 PROCESSES = 4
 SMALL, LARGE = "size=2m", "size=8m"

@@ -198,4 +198,4 @@ def test_concurrent_workers_of_three_versions_survive_kills(processes: Processes
     assert set(exit_codes) - {0} == {KILLED}
     assert [job.status for job in jobs] == ["completed"] * 100
     for provider in workspace.providers():
-        assert {key: provider.deliveries(key) for key in provider.known_keys()} == {job.result: 1 for job in jobs}
+        assert {key: len(provider.deliveries(key)) for key in provider.known_keys()} == {job.result: 1 for job in jobs}

@@ -7,9 +7,9 @@ import pytest
 
 from tests.faults.crash.matrix import CASES, WINDOWS, Case, Point
 from tests.faults.crash.support.processes import KILLED, Processes, crash
-from tests.faults.crash.support.provider import KINDS, Kind
 from tests.faults.crash.support.service import ProviderFailure, Service, Workspace
 from tests.faults.crash.support.state import check_all, count, recover
+from tests.support.provider import KINDS, Kind
 from tests.support.stubs import RecordingLogger
 
 Api = Literal["call", "recover"]
@@ -47,7 +47,7 @@ def test_recovery_matches_the_crash_matrix(processes: Processes, workspace: Work
 
     ((key, record),) = first.records.items()
     provider = workspace.provider(case.provider)
-    assert (record.attempts, provider.requests(key), provider.deliveries(key)) == (
+    assert (record.attempts, provider.requests(key), len(provider.deliveries(key))) == (
         case.attempts,
         case.requests,
         case.deliveries,

@@ -65,7 +65,7 @@ def check(workspace: Workspace) -> list[bool]:
         assert sum(pruned) == stats.pruned
         provider = workspace.provider("queryable")
         for number, is_pruned in enumerate(pruned):
-            deliveries = provider.deliveries(key_text(("k", number)))
+            deliveries = len(provider.deliveries(key_text(("k", number))))
             if is_pruned:
                 assert deliveries == 1, number
             else:

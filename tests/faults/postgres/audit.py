@@ -1,6 +1,5 @@
 """The checks that decide a fault test."""
 
-import json
 import os
 import threading
 import time
@@ -17,27 +16,10 @@ IS_FULL = os.environ.get("JOURNAL_POSTGRES_FAULTS") == "full"
 Open = Callable[..., journal.Journal]
 
 
-class Provider(FileProvider):
-    """An authoritative provider: a lookup that finds nothing raises `NotPerformed`."""
-
-    def look_up(self, key: str) -> int:
-        if (proof := self.find(key)) is None:
-            raise journal.NotPerformed("not found")
-        return proof
-
-    def effect(self, j: journal.Journal, key: str) -> Any:
-        return j.effect(key, run=lambda: self.deliver(key), reconcile=lambda _: self.look_up(key))
-
-    def received(self) -> list[tuple[str, int]]:
-        """Return the key and proof of each delivery, sorted."""
-        lines = map(json.loads, self.path.read_text().splitlines())
-        return sorted((line["key"], line["pid"]) for line in lines if line["action"] == "deliver")
-
-
 class Audit:
     """Follows the log through a read-only handle while a test runs."""
 
-    def __init__(self, url: str, provider: Provider) -> None:
+    def __init__(self, url: str, provider: FileProvider) -> None:
         self._journal = journal.open(url, readonly=True, wait_timeout=TIMEOUT_SECONDS)
         self._provider = provider
         self._seen: list[journal.values.LogEntry] = []

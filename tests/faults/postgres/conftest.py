@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 import journal
-from tests.faults.postgres.audit import Audit, Open, Provider
+from tests.faults.postgres.audit import Audit, Open
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS
 
 
@@ -40,12 +41,11 @@ def open_journal(cluster: Cluster) -> Iterator[Open]:
 
 
 @pytest.fixture
-def provider(tmp_path: Path) -> Provider:
-    (path := tmp_path / "provider").touch()
-    return Provider(path)
+def provider(tmp_path: Path) -> FileProvider:
+    return FileProvider(tmp_path / "provider")
 
 
 @pytest.fixture
-def audit(cluster: Cluster, provider: Provider) -> Iterator[Audit]:
+def audit(cluster: Cluster, provider: FileProvider) -> Iterator[Audit]:
     with contextlib.closing(Audit(cluster.url, provider)) as audit:
         yield audit

@@ -19,16 +19,16 @@ import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._runtime.handle import import_postgres
 from tests.faults.crash.support.processes import Child, receive_from_parent, send_to_parent
-from tests.faults.postgres.audit import Provider
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
+from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 RUN_TIMEOUT, GRACE = 600, 60
 CLONE_NEWNET = 0x4000_0000
 
 
-def race(url: str, provider: Provider) -> list[tuple[int, int]]:
+def race(url: str, provider: FileProvider) -> list[tuple[int, int]]:
     """Append and deliver "0", "1", ... until a message arrives. Return the acknowledged positions and proofs."""
     results: list[tuple[int, int]] = []
     with journal.open(url, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n")) as j:
@@ -56,12 +56,12 @@ def outcome_of(call: Callable[[], Any]) -> str:
         return error.reason
 
 
-def ask_an_hour_ahead(url: str, provider: Provider, key: str) -> str:
+def ask_an_hour_ahead(url: str, provider: FileProvider, key: str) -> str:
     with open_remotely(url, 1) as j:
         return outcome_of(lambda: provider.effect(j, key))
 
 
-def own(url: str, provider: Provider, keys: list[str]) -> None:
+def own(url: str, provider: FileProvider, keys: list[str]) -> None:
     """Start an effect for each key of test_owners.py. Finish them at the first message, and close at the second."""
     barrier = threading.Barrier(len(keys) + 1)
 
@@ -94,7 +94,7 @@ def unshare_network() -> None:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
 
 
-def mail_app(url: str, provider: Provider, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any]:
+def mail_app(url: str, provider: FileProvider, pause: Callable[[], object] = lambda: None) -> tuple[journal.App, Any]:
     """Return an app and its handler, which sends two mails. The jobs "sent" and "unsent" call `pause` in the first."""
     app = journal.App(url, concurrency=2, run_timeout=4, grace=2, wait_timeout=5)
 
@@ -118,7 +118,7 @@ def mail_app(url: str, provider: Provider, pause: Callable[[], object] = lambda:
     return app, notify
 
 
-def work(url: str, provider: Provider, *, pauses: bool) -> None:
+def work(url: str, provider: FileProvider, *, pauses: bool) -> None:
     """Run a worker in a new network namespace. Messages start it, end its pause if it has one, and stop it."""
     unshare_network()
     send_to_parent("isolated")
@@ -143,7 +143,7 @@ def work(url: str, provider: Provider, *, pauses: bool) -> None:
         receive_from_parent()
 
 
-def fork_in_effect(url: str, provider: Provider) -> int:
+def fork_in_effect(url: str, provider: FileProvider) -> int:
     """Fork inside `run`, and use the journal in both processes. Return the number of connections that the parent made."""
     warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)
     import_postgres("owners").HEARTBEAT_SECONDS = 3_600

@@ -20,10 +20,11 @@ from journal._format.records import CursorRow, StepRecord
 from journal._runtime.handle import import_postgres
 from journal._store import CURSORS, STEPS, Basis, Conflict, Pending, Receipt, Write, encode, identity_key
 from journal.errors import JournalUnavailableError
-from tests.faults.postgres.audit import IS_FULL, Open, Provider, wait_for_row
+from tests.faults.postgres.audit import IS_FULL, Open, wait_for_row
 from tests.faults.postgres.network import Proxy, Stall
 from tests.support.journals import leave_open, sum_reducer
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
 
@@ -136,7 +137,7 @@ def test_observed_commit_survives_a_crash(
 
 @pytest.mark.parametrize("has_barrier", [True, False], ids=["intact", "control"])
 def test_crash_repeats_no_effect_with_synchronous_commit_off(
-    cluster: Cluster, open_journal: Open, provider: Provider, has_barrier: bool
+    cluster: Cluster, open_journal: Open, provider: FileProvider, has_barrier: bool
 ) -> None:
     if not has_barrier:
         remove_barrier(cluster, "commit_v4")

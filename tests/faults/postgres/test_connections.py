@@ -13,10 +13,11 @@ from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import IS_FULL, Audit, Open, Provider, eventually
+from tests.faults.postgres.audit import IS_FULL, Audit, Open, eventually
 from tests.faults.postgres.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.journals import leave_open, phases, sum_reducer
 from tests.support.postgres import Cluster, connect
+from tests.support.provider import FileProvider
 from tests.support.threads import BackgroundCall, wait_for, wait_until
 
 
@@ -24,7 +25,7 @@ from tests.support.threads import BackgroundCall, wait_for, wait_until
     "message,fault", [*itertools.product(["request", "reply"], ["delay", "cut"]), ("request", "after-resend")]
 )
 def test_interrupted_commit_is_applied_once_and_blocks_no_other_host(
-    *, proxy: Proxy, open_journal: Open, provider: Provider, audit: Audit, message: str, fault: str
+    *, proxy: Proxy, open_journal: Open, provider: FileProvider, audit: Audit, message: str, fault: str
 ) -> None:
     j, other = open_journal(proxy.url), open_journal()
     keys: list[str] = []
@@ -79,7 +80,7 @@ def test_abandoned_intent_does_not_block_its_key(
     cluster: Cluster,
     proxy: Proxy,
     open_journal: Open,
-    provider: Provider,
+    provider: FileProvider,
     arrives_first: bool,
     is_retry: bool,
     monkeypatch: pytest.MonkeyPatch,
@@ -107,13 +108,13 @@ def test_abandoned_intent_does_not_block_its_key(
     assert list(other.verify()) == []
 
 
-def wait_for_delivery(provider: Provider) -> None:
-    size = provider.path.stat().st_size
-    wait_until(lambda: provider.path.stat().st_size > size)
+def wait_for_delivery(provider: FileProvider) -> None:
+    count = len(list(provider.path.glob("*.requests")))
+    wait_until(lambda: len(list(provider.path.glob("*.requests"))) > count)
 
 
 def test_suspended_client_blocks_no_other_host(
-    cluster: Cluster, processes: Processes, open_journal: Open, provider: Provider, audit: Audit
+    cluster: Cluster, processes: Processes, open_journal: Open, provider: FileProvider, audit: Audit
 ) -> None:
     j, child = open_journal(state=sum_reducer("n")), processes.start(hosts.race, cluster.url, provider)
     stops = 200 if IS_FULL else 15
@@ -131,7 +132,7 @@ def test_suspended_client_blocks_no_other_host(
 
 @pytest.mark.parametrize("route", ["direct", "pgbouncer"])
 def test_racing_processes_run_each_effect_once_through_kills_and_crashes(
-    cluster: Cluster, processes: Processes, open_journal: Open, provider: Provider, route: str
+    cluster: Cluster, processes: Processes, open_journal: Open, provider: FileProvider, route: str
 ) -> None:
     crashes, kills_per_crash = (20, 50) if IS_FULL else (2, 15)
     kill = "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'effect-journal'"

@@ -13,10 +13,11 @@ from journal._runtime.handle import import_postgres
 from journal.errors import JournalClosedError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Open, Provider, wait_for_row
+from tests.faults.postgres.audit import Open, wait_for_row
 from tests.faults.postgres.network import Proxy
 from tests.support.journals import leave_open, phases
 from tests.support.postgres import Cluster, run, sql
+from tests.support.provider import FileProvider
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 Restore = Callable[[], None]
@@ -74,7 +75,7 @@ def test_lost_history_is_detected_and_repeats_no_effect(
     proxy: Proxy,
     copy_server: Callable[[str], Restore],
     open_journal: Open,
-    provider: Provider,
+    provider: FileProvider,
     method: str,
     handle: str,
     failover: str,
@@ -102,7 +103,7 @@ def test_lost_history_is_detected_and_repeats_no_effect(
 
 
 def test_success_is_recorded_if_a_failover_lost_its_intent(
-    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open, provider: Provider
+    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open, provider: FileProvider
 ) -> None:
     j, restore = open_journal(proxy.url), copy_server("replica")
     leave_open(j, "k")
@@ -123,7 +124,7 @@ def test_owner_releases_an_intent_if_a_failover_lost_its_outcome(
     proxy: Proxy,
     copy_server: Callable[[str], Restore],
     open_journal: Open,
-    provider: Provider,
+    provider: FileProvider,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", 0.2)
@@ -182,7 +183,7 @@ def test_job_that_runs_through_a_failover_loses_no_child_and_no_message(
 
 
 def test_effect_does_not_run_until_the_synchronous_standby_has_its_intent(
-    cluster: Cluster, new_cluster: Callable[..., Cluster], proxy: Proxy, open_journal: Open, provider: Provider
+    cluster: Cluster, new_cluster: Callable[..., Cluster], proxy: Proxy, open_journal: Open, provider: FileProvider
 ) -> None:
     """A cancelled wait returns success with a warning, which these settings hide."""
     j = open_journal(proxy.url, failover="lossless")

@@ -13,15 +13,16 @@ import journal
 from journal._runtime.handle import import_postgres
 from journal.admin import Admin
 from tests.faults.crash.support.processes import Processes, receive_from_parent, send_to_parent
-from tests.faults.postgres.audit import IS_FULL, Provider, eventually
+from tests.faults.postgres.audit import IS_FULL, eventually
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.provider import FileProvider
 
 HOSTS, SLOTS = 3, 8
 OUTAGE_SECONDS, SILENCE_SECONDS = (60, 20) if IS_FULL else (4, 2)
 
 
-def mail_app(url: str, provider: Provider, pause: Callable[[int], object]) -> tuple[journal.App, Any]:
+def mail_app(url: str, provider: FileProvider, pause: Callable[[int], object]) -> tuple[journal.App, Any]:
     app = journal.App(url, concurrency=SLOTS, wait_timeout=1.5 * SILENCE_SECONDS)
 
     @app.effect
@@ -32,7 +33,7 @@ def mail_app(url: str, provider: Provider, pause: Callable[[int], object]) -> tu
     return app, app.handler(name="notify")(lambda number: mail(number))  # noqa: PLW0108 - a handler, not an effect
 
 
-def work(url: str, provider: Provider) -> None:
+def work(url: str, provider: FileProvider) -> None:
     """Run a worker on a host of its own. Messages let the even mails end, let the odd ones end, and stop it."""
     mock.patch.object(socket, "gethostname", return_value=f"host-{os.getpid()}").start()
     import_postgres("owners").HEARTBEAT_SECONDS = SILENCE_SECONDS / 4
@@ -54,7 +55,7 @@ def work(url: str, provider: Provider) -> None:
 
 
 def test_outage_with_effects_in_progress_needs_no_operator(
-    cluster: Cluster, proxy: Proxy, processes: Processes, provider: Provider
+    cluster: Cluster, proxy: Proxy, processes: Processes, provider: FileProvider
 ) -> None:
     """Half of the effects end during the outage, and the others a silence period after it."""
     app, notify = mail_app(cluster.url, provider, lambda _: None)

@@ -14,9 +14,10 @@ from journal import Journal
 from journal.errors import EffectInFlightError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Audit, Open, Provider
+from tests.faults.postgres.audit import Audit, Open
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
 
 # The answer of `reconcile`, and whether it starts before `run_timeout` and `grace` have passed.
@@ -48,7 +49,7 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
     proxy: Proxy,
     processes: Processes,
     open_journal: Open,
-    provider: Provider,
+    provider: FileProvider,
     audit: Audit,
     fault: str,
 ) -> None:
@@ -104,7 +105,7 @@ def configure_network(pid: int, command: str, script: str) -> None:
 
 @pytest.mark.needs("root")
 def test_other_workers_take_over_the_jobs_of_a_partitioned_worker(
-    cluster: Cluster, processes: Processes, provider: Provider
+    cluster: Cluster, processes: Processes, provider: FileProvider
 ) -> None:
     """The server and three workers each have a network namespace. The test itself uses a Unix socket."""
     if BackgroundCall(hosts.unshare_network).join().raised or not (shutil.which("ip") and shutil.which("nft")):

@@ -16,9 +16,10 @@ from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
-from tests.faults.postgres.audit import Audit, Open, Provider, eventually
+from tests.faults.postgres.audit import Audit, Open, eventually
 from tests.faults.postgres.network import Proxy
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import BackgroundCall, BlockingStub
 
@@ -28,7 +29,7 @@ def wait_for_log(cluster: Cluster, text: str) -> None:
 
 
 def test_handles_share_keys_under_unusual_defaults(
-    cluster: Cluster, open_journal: Open, provider: Provider, audit: Audit
+    cluster: Cluster, open_journal: Open, provider: FileProvider, audit: Audit
 ) -> None:
     handles, keys = [open_journal() for _ in range(3)], list(map(str, range(20)))
     cluster.stop()
@@ -96,7 +97,7 @@ def small_disk(cluster: Cluster) -> Iterator[Path]:
 
 @pytest.mark.needs("root")
 def test_full_disk_allows_reads_and_loses_no_outcome(
-    cluster: Cluster, small_disk: Path, open_journal: Open, provider: Provider, audit: Audit
+    cluster: Cluster, small_disk: Path, open_journal: Open, provider: FileProvider, audit: Audit
 ) -> None:
     j, filler = open_journal(), small_disk / "filler"
     during, after = os.urandom(2_048).hex(), os.urandom(2_048).hex()  # Each of their records needs a new page.
@@ -123,7 +124,7 @@ def test_full_disk_allows_reads_and_loses_no_outcome(
 
 
 def test_outcome_waits_for_a_free_connection(
-    cluster: Cluster, proxy: Proxy, open_journal: Open, provider: Provider
+    cluster: Cluster, proxy: Proxy, open_journal: Open, provider: FileProvider
 ) -> None:
 
     j, deliver = open_journal(proxy.url), BlockingStub(lambda: provider.deliver("k"))
@@ -147,7 +148,7 @@ def test_outcome_waits_for_a_free_connection(
 
 
 def test_fork_during_an_effect_leaves_the_parent_connected(
-    cluster: Cluster, processes: Processes, provider: Provider, audit: Audit
+    cluster: Cluster, processes: Processes, provider: FileProvider, audit: Audit
 ) -> None:
     assert processes.run(hosts.fork_in_effect, cluster.url, provider) == 1
     audit.check(["parent", "child"])

@@ -20,12 +20,12 @@ import msgspec
 
 import journal
 from journal.testing.memory import temporary_directory
-from tests.faults.crash.support.provider import KINDS
 from tests.faults.powerloss.checker import Checker, Expectations
 from tests.faults.powerloss.explore import JOURNAL
 from tests.faults.powerloss.providers import Providers
 from tests.faults.powerloss.trace import MARKS, Mark, mark, read_events, record
 from tests.faults.powerloss.workload import Service
+from tests.support.provider import KINDS
 
 CALLS: Final = ("pwrite64", "writev", "fdatasync", "fsync", "fallocate", "rename", "linkat", "mkdir")
 ERRORS: Final = ("error=EIO", "error=ENOSPC", "error=EDQUOT", "error=EINTR", "retval=7")

@@ -21,10 +21,10 @@ import lmdb
 
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
-from tests.faults.crash.support.provider import KINDS
 from tests.faults.powerloss.expiry import expire_jobs
 from tests.faults.powerloss.providers import STREAM, Providers
 from tests.faults.powerloss.trace import MARKS, mark
+from tests.support.provider import KINDS
 
 FAULTS: Final = ("no sync", "no metasync", "run before the intent")
 THREAD_COUNT: Final = 4

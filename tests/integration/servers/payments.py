@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal import Accepted, Committed, Intent, Settled, Signal
-from tests.faults.crash.support.lines import append_line
+from tests.support.lines import append_line
 
 JOURNAL = os.environ.get("PAYMENTS_JOURNAL", "")
 PROVIDER = os.environ.get("PAYMENTS_PROVIDER", "")

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 
 import httpx
 
-from tests.faults.crash.support.lines import read_lines
+from tests.support.lines import read_lines
 from tests.support.threads import TIMEOUT_SECONDS
 
 

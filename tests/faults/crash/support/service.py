@@ -10,9 +10,9 @@ import msgspec
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed
-from tests.faults.crash.support.lines import append_line, read_lines
 from tests.faults.crash.support.processes import Child
-from tests.faults.crash.support.provider import KINDS, Kind, Provider
+from tests.support.lines import append_line, read_lines
+from tests.support.provider import KINDS, FileProvider, Kind, message_id
 
 STREAM = "deliveries"
 Key = str | tuple[str | int, ...]
@@ -61,10 +61,10 @@ class Workspace(msgspec.Struct, frozen=True):
     def path(self) -> pathlib.Path:
         return pathlib.Path(self.directory) / "journal"
 
-    def provider(self, kind: Kind) -> Provider:
-        return Provider(pathlib.Path(self.directory), kind)
+    def provider(self, kind: Kind) -> FileProvider[str]:
+        return FileProvider(pathlib.Path(self.directory) / kind, kind, message_id)
 
-    def providers(self) -> list[Provider]:
+    def providers(self) -> list[FileProvider[str]]:
         return [self.provider(kind) for kind in KINDS]
 
     def open(self, **options: Any) -> journal.Journal:
@@ -166,7 +166,7 @@ class Service:
         self.workspace.acknowledge("settle", key_text(key_of(committed)), message)
         return message
 
-    def deliver(self, provider: Provider, key: Key) -> str:
+    def deliver(self, provider: FileProvider[str], key: Key) -> str:
         if self.check_intent:
             Child.processes.run(observe, self.workspace, key)
         self.reach("before delivery")
@@ -178,7 +178,7 @@ class Service:
             raise ConnectionError("connection lost before the response")
         return message
 
-    def lookup(self, provider: Provider, key: Key) -> str | None:
+    def lookup(self, provider: FileProvider[str], key: Key) -> str | None:
         message = provider.find(key_text(key))
         self.reach("after lookup")
         if message is None and provider.kind == "authoritative":

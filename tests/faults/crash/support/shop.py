@@ -8,8 +8,8 @@ from typing import Any, Final, Literal
 
 from journal import App, NotPerformed
 from journal.values import JobInfo
-from tests.faults.crash.support.provider import KINDS, Kind
 from tests.faults.crash.support.service import Workspace
+from tests.support.provider import KINDS, Kind
 
 DAY_SECONDS: Final = 86_400
 Version = Literal["old", "async", "new"]
@@ -80,7 +80,7 @@ class Shop(contextlib.AbstractContextManager["Shop"]):
 def deliveries(workspace: Workspace, order: str) -> list[list[str]]:
     """Return, for each provider, the invoice of every delivery for an order."""
     return [
-        [key for key in one.known_keys() if key.startswith(f"{order}/") for _ in one.messages(key)]
+        [key for key in one.known_keys() if key.startswith(f"{order}/") for _ in one.deliveries(key)]
         for one in workspace.providers()
     ]
 

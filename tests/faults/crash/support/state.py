@@ -84,7 +84,7 @@ def read_state(j: journal.Journal, workspace: Workspace) -> State:
         else:
             histories |= {key_text(key): events} if events else {}
     sent = {
-        key: Sent(provider.requests(key), provider.deliveries(key), provider.find(key))
+        key: Sent(provider.requests(key), len(provider.deliveries(key)), provider.deliveries(key)[0])
         for provider in workspace.providers()
         for key in provider.known_keys()
     }

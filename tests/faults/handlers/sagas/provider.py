@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from journal import NotPerformed, current_attempt
-from tests.faults.crash.support.lines import append_line, read_lines
+from tests.support.lines import append_line, read_lines
 
 Action = Literal["booked", "undone", "checked", "raised"]
 

@@ -9,10 +9,15 @@ from typing import Any
 
 import msgspec
 
+from journal._support import locks
+from tests.support.threads import wait_until
+
 
 def append_line(path: pathlib.Path, value: object) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     try:
+        if os.name == "nt":
+            wait_until(locks.FileLock(descriptor).try_acquire)  # appending is not atomic on Windows
         os.write(descriptor, msgspec.json.encode(value) + b"\n")
     finally:
         os.close(descriptor)
