@@ -286,7 +286,7 @@ class Walker(Generic[C, E]):
 
 def _call_each(function: Callable[[C], object], items: list[C], results: list[object]) -> Steps[None]:
     """Call the application's function for each item. If it raises, `results` has those of the earlier items."""
-    is_coroutine = inspect.iscoroutinefunction(function)
+    is_coroutine = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
     while len(results) < len(items):
         if is_coroutine:
             result = yield Callback(function, (items[len(results)],))

@@ -24,10 +24,10 @@ from journal._core.validation import check_function, nanoseconds
 from journal._format.records import (
     AT_MOST_ONCE,
     CLEARED,
+    ERASED,
     IDEMPOTENT,
     UNCERTAIN,
     VIA_RESOLVE,
-    VIA_RUN,
     EffectEntry,
     Guarantee,
     RestoredRow,
@@ -63,7 +63,7 @@ class EffectCall(msgspec.Struct):
     Attributes:
         request: The fingerprint of the request.
         operation: The position of the operation that caused the effect, or 0.
-        has_large_result: Whether even an at-most-once result may exceed the space that is reserved for outcomes.
+        has_large_result: Whether even an at-most-once result may exceed the headroom for outcomes.
         function: The function of an `App`'s effect, which `intent.run` calls.
     """
 
@@ -102,14 +102,16 @@ class EffectCall(msgspec.Struct):
             if self.guarantee is IDEMPOTENT:
                 raise EffectUnresolvedError(self.key, "uncertain", record_of(state))
             return Uncertain()
-        if not entry.proof:  # It was erased.
+        if entry.proof is None or entry.via is None:
+            raise CorruptRecordError(state.position, "an accepted effect has no result", self.key)
+        if entry.proof == ERASED:
             raise EffectPrunedError(self.key, state.position)
         try:
             value = self.returns.load(entry.proof)
         except (TypeMismatchError, msgspec.DecodeError) as error:
             is_resolved = self.function is not None and entry.via is VIA_RESOLVE
             raise unreadable_result(self.key, self.returns, state.position, error, is_resolved=is_resolved) from error
-        return value if self.guarantee is IDEMPOTENT else Accepted(value, (entry.via or VIA_RUN).label)
+        return value if self.guarantee is IDEMPOTENT else Accepted(value, entry.via.label)
 
     def read_state(self) -> Read:
         """Return the request that reads the current state."""

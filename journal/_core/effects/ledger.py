@@ -172,13 +172,13 @@ def advance(
 
 
 def state_after(result: _store.Receipt | _store.Conflict) -> State | None:
-    """Return the state that a commit produced, or `None` if its last record is not an effect's event."""
-    if isinstance(result, _store.Conflict):
+    """Return the state that a commit produced, or `None` if it conflicted or appended nothing."""
+    if isinstance(result, _store.Conflict) or not result.write.records:
         return None
-    entries = result.write.records
-    if not entries or not isinstance(entries[-1], records.EffectEntry):
-        return None
-    return _store.Row(b"", result.position + len(entries) - 1, entries[-1])
+    *earlier, last = result.write.records
+    if not isinstance(last, records.EffectEntry):
+        raise InvalidTransitionError(f"the write of an effect ends with a {type(last).__name__}")
+    return _store.Row(b"", result.position + len(earlier), last)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:

@@ -73,7 +73,8 @@ def look_up(
 ) -> Steps[State | None]:
     """Call the effect's `reconcile`, record the answer, and return the new state if that settles the effect.
 
-    Return `None` if a new attempt has started, or the caller must read the state again.
+    Return `None` if a new attempt has started, or the caller must read the state again. The latter is also the case
+    after recording that a crash has ended the attempt, which precedes the lookup of an effect with a grace period.
     """
     call = progress.call
     attempt = state

@@ -73,7 +73,7 @@ def settle(progress: Progress) -> Steps[State]:
 
 def _settle_locked(progress: Progress, must_read: bool) -> Steps[State]:
     call = progress.call
-    pause = yield from _read_or_start(progress, must_read)  # 1. Read the effect's state.
+    pause = yield from _read_or_start(progress, must_read)  # 1. Read the state, or start a new key at once.
 
     while progress.started is None:
         verdict, state, owner = yield from _decide(progress)  # 2. Decide.
@@ -147,7 +147,7 @@ def _decide(progress: Progress) -> Steps[tuple[Verdict, State | None, OwnerStatu
         state = endings.with_unrecorded_release(call, state)
         # This call has locked the key, so an intent of this handle is not in flight.
         if state.record.phase is INTENT and state.record.owner != call.ctx.store.owner:
-            owner = yield Read(methodcaller("owner_status", state.record.owner))
+            owner = yield Read(methodcaller("owner_status", state.record.owner))  # `None` if it has ended
     unconfirmed = yield from _unconfirmed_restore(progress)
     verdict = _verdict(progress, state, owner, unconfirmed)
     if state is not None and state.record.phase is FAILED and state.record.reason not in ledger.NEVER_RAN:
