@@ -1,0 +1,146 @@
+"""Work that a release has started continues after an upgrade. README.md describes the fixtures."""
+
+import json
+import shutil
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.releases.edits import EDITS
+from tests.support import cli
+from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
+
+CHECKSUMS = {"v0.4": "a34911f6bd1ed90c8bc4ff25f69369b812cdc5079aec396787c00f83129f4bc0"}
+
+FIXTURES = [
+    pytest.param(
+        Fixture(release, directory.name, store),
+        id=f"{release}-{directory.name}-{store}",
+        marks=getattr(pytest.mark, store),
+    )
+    for release in CHECKSUMS
+    for store in STORES
+    for directory in sorted((RELEASES / release / store).glob("*/"))
+]
+
+
+def edited_program(release: str, directory: Path) -> Path:
+    shutil.copytree(RELEASES / release / "program", directory)
+    for edit in EDITS[release]:
+        source = (directory / edit.file).read_text()
+        assert source.count(edit.old) == 1, edit
+        (directory / edit.file).write_text(source.replace(edit.old, edit.new))
+    return directory
+
+
+def requests_in(record: bytes) -> list[Any]:
+    return [json.loads(line) for line in sorted(record.splitlines())]
+
+
+def run_command(*arguments: str) -> None:
+    result = cli.run(*arguments)
+    assert result.exit_code == 0, result.output
+
+
+@pytest.mark.parametrize("fixture", FIXTURES)
+def test_migrated_journal_finishes_as_it_does_without_an_upgrade(
+    fixture: Fixture, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = str(tmp_path / "data") if fixture.store == "lmdb" else request.getfixturevalue("postgres_url")
+    fixture.load(location, tmp_path)
+
+    if fixture.name != "backup":  # The restore has migrated it.
+        run_command("store", "migrate", location)
+    run_command("store", "verify", location)
+    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+
+    requests = requests_in((tmp_path / "provider.jsonl").read_bytes())
+    counts = Counter(each["what"] for each in requests if each["outcome"] == "done")
+    assert [what for what, count in counts.items() if count > 1] == []
+    old_keys = {each["what"]: each.get("idempotency_key") for each in requests_in(fixture.read("provider.jsonl"))}
+    for each in requests:
+        if each["what"] in old_keys:
+            assert each.get("idempotency_key") == old_keys[each["what"]], each
+    assert requests == requests_in(fixture.read("provider-finished.jsonl"))
+
+    report = json.loads((tmp_path / "report.json").read_text())
+    jobs = report["after"]["jobs"]
+    assert {name: job for name, job in jobs.items() if job["status"] not in ("completed", "failed", "cancelled")} == {}
+    for part, expected in fixture.report().items():
+        assert report[part] == expected
+    run_command("store", "verify", location)
+
+
+def test_fixtures_are_unchanged() -> None:
+    """If this fails, restore the files. A change to a program belongs in edits.py."""
+    assert {directory.name: checksum(directory.name) for directory in RELEASES.glob("v*")} == CHECKSUMS
+
+
+# The first test checks that the migrated journals match these reports.
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_4_left_jobs_in_every_state(store: str) -> None:
+    jobs: dict[str, Any] = {}
+    for name in ("jobs", "unconfirmed", "agent"):
+        jobs |= Fixture("v0.4", name, store).report()["before"]["jobs"]
+    states = {name: (job["status"], job["reason"]) for name, job in jobs.items()}
+    expected = {
+        "call/mail pending": ("pending", None),
+        "limited/limited 2": ("pending", "limit"),
+        "call/mail killed-before": ("running", "abandoned"),
+        "call/mail killed-after": ("running", "abandoned"),
+        "sleeper/sleeper": ("waiting", "sleep"),
+        "waiter/message": ("waiting", "message"),
+        "parent/all": ("waiting", "job"),
+        "call/mail delayed": ("waiting", "delay"),
+        "call/exclusive 2": ("waiting", "limit"),
+        "call/paused 1": ("waiting", "paused"),
+        "call/mail refused": ("waiting", "retry"),
+        "call/eager request-lost": ("waiting", "grace"),
+        "call/welcome killed-after": ("waiting", "in-flight"),
+        "order/blocked": ("waiting", "restored"),
+        "trouble/storage-error": ("waiting", "storage-error"),
+        "call/blind response-lost": ("parked", "uncertain"),
+        "call/single refused": ("parked", "retries-exhausted"),
+        "call/declined 1": ("parked", "error"),
+        "trouble/conflict": ("parked", "conflict"),
+        "invalid/invalid": ("parked", "invalid-operation"),
+        "trouble/code-changed": ("parked", "code-changed"),
+        "trouble/diverged": ("parked", "diverged"),
+        "call/mail completed": ("completed", None),
+        "trouble/failed": ("failed", None),
+        "waiter/victim": ("cancelled", "not needed"),
+        # After a nested call:
+        "nested/plain": ("waiting", "message"),
+        "nested/once-per": ("waiting", "message"),
+        "nested/limit": ("waiting", "message"),
+        # A schedule:
+        "regular/2026-01-01T12:00:00Z": ("waiting", "sleep"),
+        # An agent:
+        "answer/interrupted": ("running", "abandoned"),
+        "answer/nested": ("waiting", "message"),
+    }
+
+    assert {name: states[name] for name in expected} == expected
+    for name in ("trip/killed-after", "tour/killed-after"):
+        assert (jobs[name]["status"], jobs[name]["is_cancelling"]) == ("running", True)
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_version_0_4_left_snapshots_compacted_streams_cursors_and_unfinished_effects(store: str) -> None:
+    report = Fixture("v0.4", "events", store).report()
+    seen = report["result"]
+
+    assert set(report["before"]["effects"].values()) == {"intent", "accepted", "failed", "uncertain"}
+    assert seen["events_after_snapshot"] == 3
+    assert seen["read_compacted"] == "CompactedCursorError"
+    assert seen["cursors"]["all streams"] == seen["cursors"]["one stream"] > 0
+    assert seen["passed_effects_run"] == 2
+
+
+@pytest.mark.parametrize("name, waiting, refused", [("jobs", 2, 0), ("events", 1, 1), ("backup", 1, 0)])
+def test_version_0_4_left_outbox_entries(name: str, waiting: int, refused: int) -> None:
+    assert Fixture("v0.4", name, "postgres").report()["before"]["outbox"] == [waiting, refused]
