@@ -160,6 +160,7 @@ def _followed(system: str, location: str, pause_seconds: float) -> Iterator[Roun
         follower = context.Process(target=_report_arrivals, args=(system, location, sender))
         follower.start()
         try:
+            delay_ms()  # The first event also waits for the process to start.
             yield delay_ms
         finally:
             follower.kill()
