@@ -35,6 +35,7 @@ OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
     "django 6",
+    "eager tasks",
     "git history",
     "network file system",
     "pid namespaces",

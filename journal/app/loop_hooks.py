@@ -26,22 +26,11 @@ _INTERPRETER_POOL: Final[Any] = getattr(concurrent.futures, "InterpreterPoolExec
 """A subclass of `ThreadPoolExecutor` in Python 3.14, to which a context cannot be passed."""
 
 
-def install(loop: asyncio.AbstractEventLoop) -> bool:
-    """Add the hooks to a loop that lacks them, and return whether it reports new tasks.
-
-    asyncio reports those only to the task factory. If the application has set its own, that stays in place.
-    """
-    if "_journal_hooks" not in vars(loop):
-        hooks = _Hooks(loop)
-        vars(loop).update(
-            _journal_hooks=hooks,
-            call_at=hooks.call_at,
-            call_later=hooks.call_later,
-            run_in_executor=hooks.run_in_executor,
-        )
-    if loop.get_task_factory() is None:
-        loop.set_task_factory(_create_task)
-    return loop.get_task_factory() is _create_task
+def install(loop: asyncio.AbstractEventLoop) -> None:
+    """Add the hooks that a loop lacks. Other code may have removed or replaced one since the last execution."""
+    for name in ("create_task", "get_task_factory", "call_at", "call_later", "run_in_executor"):
+        if module_of(getattr(loop, name)) != __name__:
+            setattr(loop, name, getattr(_Hooks(loop), name))
 
 
 @cache
@@ -57,17 +46,8 @@ def check_anyio() -> None:
         raise RuntimeError(f"an async handler can miss a cancellation by AnyIO {version}; install AnyIO 4.7 or later")
 
 
-def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Task:
-    tasks = handler_tasks()
-    if tasks is None:
-        return asyncio.Task(coroutine, loop=loop, **options)
-    task = BranchTask(coroutine, branch=tasks.new_branch(loop), loop=loop, **options)
-    tasks.add(task)
-    return task
-
-
 class _Hooks:
-    """Wraps three methods of a loop, and keeps the names of their parameters.
+    """Wraps methods of a loop, and keeps the names of their parameters.
 
     asyncio's `call_later` calls `call_at`, and uvloop does the reverse. A timer is noted only once, because the inner
     call gets a callback from this module.
@@ -75,9 +55,23 @@ class _Hooks:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
+        self._create_task = loop.create_task
+        self._get_task_factory = loop.get_task_factory
         self._call_at = loop.call_at
         self._call_later = loop.call_later
         self._run_in_executor = loop.run_in_executor
+
+    def create_task(self, coro: Any, **options: Any) -> Task:
+        tasks = handler_tasks()
+        if tasks is None:
+            return self._create_task(coro, **options)
+        task = BranchTask(coro, branch=tasks.new_branch(self._loop), loop=self._loop, **options)
+        tasks.add(task)
+        return task
+
+    def get_task_factory(self) -> Any:
+        """Return `None` in a handler, whose tasks use no factory. AnyIO avoids `create_task` if it finds an eager one."""
+        return None if handler_tasks() else self._get_task_factory()
 
     def call_at(self, when: float, callback: Any, *args: Any, **options: Any) -> Any:
         return self._start_timer(self._call_at, when, callback, args, options)
@@ -129,6 +123,6 @@ class _Hooks:
             has_started.set()
             future = self._run_in_executor(executor, func, *args)
         tasks.threads[future] = has_started
-        future.add_done_callback(tasks.threads.pop)
+        future.add_done_callback(lambda _: tasks.threads.pop(future, None))  # This hook may wrap an earlier one.
         future.add_done_callback(branch.note_done)
         return future

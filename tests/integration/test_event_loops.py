@@ -1,8 +1,10 @@
 """Handlers on the application's own event loop, beside other code and with real libraries."""
 
 import asyncio
+import contextlib
 import importlib
 import multiprocessing
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -188,3 +190,95 @@ def test_job_can_wait_with_an_open_mcp_session(app: App, run: Any) -> None:
             return await job.result_async(TIMEOUT_SECONDS)
 
     assert run(main()) == 7
+
+
+def declare_payroll(app: App, paid: list[str], start: Callable[[Any], Any] = asyncio.create_task) -> Any:
+    """Return a handler that pays Ann and Bob, and tries again because its timeout expires during the payments."""
+    timeouts: list[asyncio.Timeout] = []
+    both_paid = asyncio.Barrier(2)
+
+    @app.effect
+    async def pay(to: str) -> None:
+        paid.append(to)
+        if await both_paid.wait() == 0 and len(timeouts) == 1:
+            timeouts[0].reschedule(0)
+        while not timeouts[0].expired():  # noqa: ASYNC110 - a timeout has no event
+            await asyncio.sleep(0)
+
+    @app.handler
+    async def payroll(month: str) -> None:
+        for _ in range(2):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None) as timeout:
+                    timeouts.append(timeout)
+                    await asyncio.gather(start(pay("ann")), start(pay("bob")))
+                return
+
+    return payroll
+
+
+def set_factory(loop: Any) -> None:
+    loop.set_task_factory(lambda loop, coroutine, **options: asyncio.Task(coroutine, loop=loop, **options))
+
+
+def set_eager_factory(loop: Any) -> None:
+    if sys.version_info >= (3, 12):
+        loop.set_task_factory(asyncio.eager_task_factory)
+
+
+def wrap_methods(loop: Any) -> None:
+    create_task, run_in_executor = loop.create_task, loop.run_in_executor
+    loop.create_task = lambda coroutine, **_: create_task(coroutine, name="traced")
+    loop.run_in_executor = lambda _, *arguments: run_in_executor(None, *arguments)
+
+
+def replace_create_task(loop: Any) -> None:
+    loop.create_task = lambda coroutine, **options: asyncio.Task(coroutine, loop=loop, **options)
+
+
+@pytest.mark.parametrize("moment", ["before the worker", "after a job"])
+@pytest.mark.parametrize("change", [set_factory, wrap_methods, replace_create_task])
+def test_retry_after_a_timeout_pays_once_on_a_changed_loop(
+    app: App, run: Any, change: Any, moment: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    paid: list[str] = []
+    payroll = declare_payroll(app, paid)
+
+    @app.handler
+    async def report(month: str) -> str:
+        return await asyncio.to_thread(month.title)
+
+    async def main() -> None:
+        if moment == "before the worker":
+            change(asyncio.get_running_loop())
+        async with app.worker_async():
+            assert await settled(await report.submit_async("april", id="april")) == "completed"
+            if moment == "after a job":
+                change(asyncio.get_running_loop())
+            assert await settled(await payroll.submit_async("may", id="may")) == "completed"
+            assert await settled(await report.submit_async("may", id="may")) == "completed"
+
+    run(main())
+
+    assert sorted(paid) == ["ann", "bob"]
+    assert not [record for record in caplog.records if record.name == "asyncio"]
+
+
+@pytest.mark.needs("eager tasks")
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
+def test_anyio_task_group_makes_calls_with_the_eager_task_factory(app: App) -> None:
+    @app.effect
+    async def pay(to: str) -> None:
+        pass
+
+    @app.handler
+    async def payroll(month: str) -> None:
+        async with anyio.create_task_group() as group:
+            group.start_soon(pay, "ann")
+
+    async def main() -> str:
+        set_eager_factory(asyncio.get_running_loop())
+        async with app.worker_async():
+            return await settled(await payroll.submit_async("may", id="may"))
+
+    assert asyncio.run(main()) == "completed"
