@@ -169,6 +169,13 @@ class JobScope(msgspec.Struct):
                 job = execution.job
                 self.session.handle.log.emit("warning", "call_dropped", handler=job.handler, op_id=job.op_id)
             raise self._suspension()
+        if not open_call.is_main and self.all_tasks.is_untracked(current_task()):
+            error = RuntimeError(
+                f"handler {execution.job.handler!r} made a call in a task that the worker cannot track, so a timeout "
+                "could repeat effects; use asyncio.create_task() instead of asyncio.Task(), then retry the job"
+            )
+            execution.park("error", error)
+            raise self._suspension()
         if not open_call.is_main and (branch := current_branch(current_task())):
             branch.note_call(execution, open_call)
         return execution.enter(open_call, build(execution, open_call))

@@ -75,6 +75,8 @@ class BranchTask(asyncio.Task[Any]):
     asyncio does not report that it drops a result, so the task tells from the way in which its own methods are called.
     """
 
+    is_cancelled_by_gather = False
+    """Whether the last call of `cancel` came from a cancelled `gather`."""
     _waiter: object = None
     """The callback of the last function such as `gather` or `wait_for` that has waited for the task."""
 
@@ -84,7 +86,7 @@ class BranchTask(asyncio.Task[Any]):
 
     def add_done_callback(self, callback: Any, /, **options: Any) -> None:
         """Call a function when the task is done."""
-        if module_of(callback) == asyncio.gather.__module__:
+        if module_of(callback) == "asyncio.tasks":  # `asyncio.gather` itself may be a wrapper from another module.
             self._waiter = callback
         super().add_done_callback(callback, **options)
 
@@ -93,12 +95,12 @@ class BranchTask(asyncio.Task[Any]):
         is_running = super().cancel(*arguments, **options)
         self.branch.is_asked_to_stop = is_running
         # A cancelled `gather` passes its `msg=` on to all its tasks, even the finished ones.
-        is_gather = self._waiter is not None and "msg" in options
+        self.is_cancelled_by_gather = self._waiter is not None and "msg" in options
         # The `wait_for` of Python 3.11 waits with a `partial`, and drops the result if it is cancelled itself.
         is_wait_for = isinstance(self._waiter, partial) and isinstance(sys.exception(), asyncio.CancelledError)
-        if is_running and (is_gather or is_wait_for):
+        if is_running and (self.is_cancelled_by_gather or is_wait_for):
             self.branch.discard_deferred()
-        elif is_gather and not self.cancelled():
+        elif self.is_cancelled_by_gather and not self.cancelled():
             self.branch.discard()
         return is_running
 

@@ -11,6 +11,7 @@ from contextvars import copy_context
 from functools import cache, partial
 from typing import Any, Final
 
+from journal._support.marks import mark_misuse
 from journal.app.context import handler_tasks
 from journal.app.discards import BranchTask, module_of
 from journal.app.tasks import Task, Timer, enclosing_timeouts, timeouts
@@ -31,6 +32,23 @@ def install(loop: asyncio.AbstractEventLoop) -> None:
     for name in ("create_task", "get_task_factory", "call_at", "call_later", "run_in_executor"):
         if module_of(getattr(loop, name)) != __name__:
             setattr(loop, name, getattr(_Hooks(loop), name))
+    check_gather()
+
+
+@cache
+def check_gather() -> None:
+    """Raise `RuntimeError` unless a task of the current job notices that its `gather` is cancelled."""
+    task: Any = asyncio.get_running_loop().create_task(asyncio.sleep(0))
+    gathering = asyncio.gather(task)
+    gathering.add_done_callback(lambda done: done.cancelled() or done.exception())  # asyncio would log the exception.
+    gathering.cancel()
+    if not task.is_cancelled_by_gather:
+        raise mark_misuse(
+            RuntimeError(
+                "cannot run async handlers: this asyncio.gather() is not recognized, so a retry after a timeout could "
+                "repeat effects; use a supported version of Python with its own gather(), then retry the job"
+            )
+        )
 
 
 @cache
@@ -63,7 +81,7 @@ class _Hooks:
 
     def create_task(self, coro: Any, **options: Any) -> Task:
         tasks = handler_tasks()
-        if tasks is None:
+        if tasks is None or tasks.is_untracked(asyncio.current_task(self._loop)):
             return self._create_task(coro, **options)
         task = BranchTask(coro, branch=tasks.new_branch(self._loop), loop=self._loop, **options)
         tasks.add(task)

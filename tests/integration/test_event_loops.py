@@ -19,6 +19,7 @@ import pytest
 from fastmcp import Client, FastMCP
 
 from journal import App
+from journal.app import loop_hooks
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 
@@ -282,3 +283,41 @@ def test_anyio_task_group_makes_calls_with_the_eager_task_factory(app: App) -> N
             return await settled(await payroll.submit_async("may", id="may"))
 
     assert asyncio.run(main()) == "completed"
+
+
+async def in_subtask(coroutine: Any) -> None:
+    await asyncio.create_task(coroutine)
+
+
+@pytest.mark.parametrize("start", [asyncio.Task, lambda coroutine: asyncio.Task(in_subtask(coroutine))])
+def test_call_in_a_directly_constructed_task_parks_the_job(app: App, start: Any) -> None:
+    paid: list[str] = []
+    job = declare_payroll(app, paid, start).submit("may", id="may")
+
+    app.recover()
+
+    assert (job.info().status, paid) == ("parked", [])
+    assert "use asyncio.create_task()" in job.info().error
+
+
+def test_retry_after_a_timeout_pays_once_if_gather_is_wrapped(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    gather = asyncio.gather
+    monkeypatch.setattr(asyncio, "gather", lambda *tasks, **options: gather(*tasks, **options))  # noqa: PLW0108 - the wrapper under test
+    paid: list[str] = []
+    declare_payroll(app, paid).submit("may", id="may")
+
+    app.recover()
+
+    assert sorted(paid) == ["ann", "bob"]
+
+
+def test_async_handler_does_not_run_if_gather_is_not_recognized(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(asyncio, "gather", lambda *tasks: asyncio.create_task(asyncio.wait(tasks)))
+    loop_hooks.check_gather.cache_clear()
+    paid: list[str] = []
+    job = declare_payroll(app, paid).submit("may", id="may")
+
+    app.recover()
+
+    assert (job.info().status, paid) == ("parked", [])
+    assert "asyncio.gather() is not recognized" in job.info().error
