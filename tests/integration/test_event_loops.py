@@ -321,3 +321,27 @@ def test_async_handler_does_not_run_if_gather_is_not_recognized(app: App, monkey
 
     assert (job.info().status, paid) == ("parked", [])
     assert "asyncio.gather() is not recognized" in job.info().error
+
+
+@pytest.mark.needs("eager tasks")
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
+def test_eager_task_factory_does_not_start_an_effect_that_is_cancelled_at_once(app: App) -> None:
+    paid: list[str] = []
+
+    @app.effect
+    async def pay(to: str) -> None:
+        paid.append(to)
+
+    @app.handler
+    async def payroll(month: str) -> None:
+        payment = asyncio.create_task(pay("ann"))
+        await asyncio.sleep(0)
+        payment.cancel()
+        await asyncio.wait([payment])
+
+    async def main() -> str:
+        set_eager_factory(asyncio.get_running_loop())
+        async with app.worker_async():
+            return await settled(await payroll.submit_async("may", id="may"))
+
+    assert (asyncio.run(main()), paid) == ("completed", [])
