@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from journal.testing.memory import temporary_directory
 from tests.faults.handlers.comparison.campaign import CORRECT, Result, run_batch
+from tests.faults.handlers.comparison.loops import LOOPS
 
 
 def main() -> None:
@@ -17,12 +18,13 @@ def main() -> None:
     parser.add_argument("--first", type=int, default=0, help="the number of the first program")
     parser.add_argument("--batch", type=int, default=100, help="the programs that share a process")
     parser.add_argument("--processes", type=int, default=4, help="the batches that run at once")
+    parser.add_argument("--loop", choices=LOOPS, default="background", help="the event loop of the async handlers")
     options = parser.parse_args()
     numbers = range(options.first, options.first + options.programs)
 
     def run(start: int) -> list[Result]:
         with temporary_directory() as directory:
-            return run_batch(directory, options.seed, numbers[start : start + options.batch])
+            return run_batch(directory, options.seed, numbers[start : start + options.batch], loop=options.loop)
 
     verdicts: Counter[str] = Counter()
     totals: Counter[str] = Counter()

@@ -117,10 +117,16 @@ def run_as_python(program: Program, job: str) -> Run:
 
 
 def run_batch(
-    directory: Path, seed: int, numbers: range, *, url: str | None = None, has_bug: bool = False
+    directory: Path,
+    seed: int,
+    numbers: range,
+    *,
+    url: str | None = None,
+    has_bug: bool = False,
+    loop: str = "background",
 ) -> list[Result]:
     """Run programs at once. Their service is killed, stopped and killed again, and then runs until they have ended."""
-    batch = Batch(str(directory), url or str(directory / "journal"), seed, list(numbers), has_bug)
+    batch = Batch(str(directory), url or str(directory / "journal"), seed, list(numbers), has_bug, loop)
     source = random.Random(f"{seed}/{numbers}")
     points = [source.randint(4 * len(numbers), 20 * len(numbers)) for _ in range(3)]
     for life in (Life("kill", points[0]), Life("stop", points[1]), Life("kill", points[2]), Life("none")):

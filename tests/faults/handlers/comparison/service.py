@@ -19,6 +19,7 @@ import msgspec
 
 from journal import App, NotPerformed, Retry, current_attempt
 from journal.testing import instrumentation
+from tests.faults.handlers.comparison.loops import run_worker
 from tests.faults.handlers.comparison.programs import ERRORS, generate
 from tests.faults.handlers.comparison.provider import EFFECTS, FUNCTIONS, Declined, Entry, Provider
 
@@ -42,6 +43,7 @@ class Batch(msgspec.Struct, frozen=True):
     seed: int
     numbers: list[int]
     has_bug: bool = False
+    loop: str = "background"
 
     @property
     def ledger(self) -> Path:
@@ -72,6 +74,7 @@ class Service:
         self._life = life
         self._points = itertools.count(1)
         self._should_stop = threading.Event()
+        self._has_started = asyncio.Event()
         self._programs = {str(number): generate(batch.seed, number) for number in batch.numbers}
         ledger = os.open(batch.ledger, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
         executions = os.open(batch.executions, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
@@ -105,6 +108,7 @@ class Service:
         @app.handler(retry=RETRY, permanent=ERRORS)
         async def async_program(job: str) -> Any:
             asyncio.get_running_loop().set_default_executor(threads)
+            self._has_started.set()
             return await start(job)
 
         self._handlers: dict[bool, Any] = {False: plain_program, True: async_program}
@@ -162,15 +166,17 @@ class Service:
         for job, program in self._programs.items():
             self._handlers[program.is_async].submit(job, id=job)
         instrumentation.watch_steps(self._pass_point)
-        seen, changed_at = None, time.monotonic()
-        with app.worker():
-            while not self._should_stop.wait(0.2) and time.monotonic() < changed_at + HUNG_SECONDS:
-                head = app.journal.head()
-                if head != seen:
-                    seen, changed_at = head, time.monotonic()
-                elif all(job.status in ("completed", "failed", "parked") for job in app.jobs()):
-                    break
+        run_worker(app, self._batch.loop, self._has_started, self._wait)
         app.close()
+
+    def _wait(self) -> None:
+        seen, changed_at = None, time.monotonic()
+        while not self._should_stop.wait(0.2) and time.monotonic() < changed_at + HUNG_SECONDS:
+            head = self._app.journal.head()
+            if head != seen:
+                seen, changed_at = head, time.monotonic()
+            elif all(job.status in ("completed", "failed", "parked") for job in self._app.jobs()):
+                break
 
 
 if __name__ == "__main__":
