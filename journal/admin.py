@@ -539,8 +539,7 @@ class Admin:
 
         This removes the submitted value, the arguments and results of its calls, delivered values, error text and
         operators' earlier reasons, all in one commit. IDs, keys and statuses remain, so nothing runs again. If other
-        handlers got a job for the same submission, those jobs are erased too. So are the effects and steps that its
-        calls have called, at any depth.
+        handlers got a job for the same submission, those jobs are erased too.
 
         The old bytes stay on disk until you call `Journal.vacuum`. Erasing scans all effects, so it is slow on a large
         journal.
@@ -578,7 +577,7 @@ class Admin:
         """Remove the stored arguments, result and errors of one effect or step, for example to delete personal data.
 
         Use it for an effect that was called outside a job; `erase` covers a whole job. The key remains, so the effect
-        does not run again. The effects and steps that it has called are erased too. Return the number of records changed.
+        does not run again. Return the number of records changed.
 
         `actor` is your name and `reason` your explanation; both are only logged.
         """

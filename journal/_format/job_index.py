@@ -38,11 +38,9 @@ HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds
 SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
 ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
 FAILING: Final = b"\x3e"  # job -> JobRecord, while it is unfinished and has an error
-EXPIRY: Final = b"\x3d"  # the five indexes below, which only retention and erasure read
+EXPIRY: Final = b"\x3d"  # the three indexes below, which only retention and erasure read
 DIRECT_CALLS: Final = EXPIRY + b"c"  # TIME_MAX minus the time + digest of kind and key -> CallRecord without a job
 MARKERS: Final = EXPIRY + b"m"  # stream + job -> JobRecord with `is_expired`
-NESTED_CALLS: Final = EXPIRY + b"n"  # `CallRecord.outer` + digest of kind and key -> CallRecord with `outer`
-OUTER_CALLS: Final = EXPIRY + b"o"  # digest of kind and key + `CallRecord.outer` -> the same record
 TOMBSTONES: Final = EXPIRY + b"t"  # TIME_MAX minus the first one's time + digest of its key -> TombstoneRecord
 
 JOB_TABLES: Final = {
@@ -360,10 +358,7 @@ def _call_keys(call: CallRecord) -> Iterator[bytes]:
     if call.job:
         yield CALLS + call.job + callee
     is_enqueue = call.kind == "submit" and call.answer is None
-    if call.outer:
-        yield NESTED_CALLS + call.outer + callee
-        yield OUTER_CALLS + callee + call.outer
-    elif call.kind in ("effect", "step", "watch") or is_enqueue:
+    if (call.kind in ("effect", "step", "watch") or is_enqueue) and not call.outer:
         yield CALLERS + callee + call.job
         if call.due_at is not None:
             yield LOOKUPS + name_key(call.name) + pack_u64(call.due_at) + digest(callee + call.job)

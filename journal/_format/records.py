@@ -454,8 +454,8 @@ class CallRecord(Stored, frozen=True, tag=8):
             It is empty after a timeout.
         checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
         value_hash: For a `submit` or `deliver`, the digest of the value's JSON.
-        outer: The `callee_key` of an effect or step whose function or lookup has made this direct call. Such a record is
-            only a link for erasure to follow, beside the call's own record.
+        outer: Set only by version 0.4, in a record that linked a nested call to its caller. Such a record is not a call,
+            and is indexed only so that retention deletes it.
         changed_arguments: The names of the arguments that an effect has changed. Only `Job.retry` gets the job past it.
     """
 
@@ -599,7 +599,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
         held_until: The end of a `RetryAfter`, or 0.
         has_waiters: Whether jobs may be waiting for the count.
         check_at: When a worker has to wake such jobs or remove expired entries.
-        nested_waits: `(owner, permit number, count)` for each count that a call inside a holder has had to wait for.
+        nested_waits: Written only by version 0.4, and ignored.
     """
 
     count: bytes
@@ -748,7 +748,7 @@ class WorkerRow(Stored, frozen=True):
     Attributes:
         opened_after: The last position of the log when the worker's process opened the app.
         declared: The app's effects, steps and used limits, as in `AppContext.declared`.
-        overdue: The `job_key` of each of its jobs that is still in a call, but past a `run_timeout`, cancelled or paused.
+        overdue: The `job_key` of each of its jobs that is still in a call, but past a `run_timeout` or cancelled.
         limits: The name, concurrency, rate and period of each of the app's limits.
         is_full: The value of `Store.is_full` in the worker's process.
         schedules: The name, `when` and time zone of each of the app's schedules.

@@ -9,10 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from journal._format.job_index import EXPIRY
 from journal._store import PAGE_RECORDS, WORKERS, Reader, Write, prefix_end
 
-_EMPTIED_TABLES: Final = (WORKERS,)
-"""No worker of the old version can claim a job again."""
+_EMPTIED_TABLES: Final = (
+    WORKERS,  # No worker of the old version can claim a job again.
+    EXPIRY + b"n",  # the nested calls of each effect or step
+    EXPIRY + b"o",  # the callers of each nested call
+)
 
 
 def convert(reader: Reader) -> Write:

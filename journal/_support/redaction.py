@@ -30,7 +30,7 @@ _PARTS_MAX: Final = 10_000
 """The parts of a call's excluded arguments that are searched for secrets. It bounds the cost of each call."""
 
 _secrets: Final[ContextVar[set[str] | None]] = ContextVar("journal_secrets", default=None)
-"""The secrets of the current job or outermost direct call. All calls in it share the set, as their errors are chained."""
+"""The secrets of the current job or direct call. All calls in it share the set, as their errors are chained."""
 
 _ASSIGNMENT: Final = r"""(?:\\?["'])?[ ]?[=:][ ]*+"""
 _QUOTED: Final = r"""b?"(?:\\.|[^"\\\n])*+"?|b?'(?:\\.|[^'\\\n])*+'?|\\"[^"\n]*+"?"""

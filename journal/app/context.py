@@ -82,7 +82,7 @@ class JobScope(msgspec.Struct):
     _calls_after_cancellations: int = 0
 
     def call(self, build: JobBuild[T]) -> T:
-        """Run a call in this thread. Calls nested inside it do not belong to the job."""
+        """Run a call in this thread. The code inside it is not part of the handler."""
         open_call = self.new_turn(is_async=False)
         if self.execution.is_suspended():
             self._note_late_call()
@@ -217,7 +217,7 @@ _current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal
 _late_calls: Final[ContextVar[tuple[int, float]]] = ContextVar("journal_late_calls")
 """The number of calls that a branch has made since its job was suspended, and the monotonic time of the first."""
 outer_call: Final[ContextVar[tuple[str, Key] | None]] = ContextVar("journal_outer_call", default=None)
-"""The kind and key of the innermost effect or step whose function or lookup is running, in a job or outside one."""
+"""The kind and key of the effect or step whose function or lookup is running, in a job or outside one."""
 
 
 def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:

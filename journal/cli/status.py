@@ -105,7 +105,7 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
         since = common.format_time(pause.at)
         yield f"The {pause.kind} {pause.name!r} was paused by {pause.actor} at {since}: {pause.reason}"
     if current.overdue:
-        yield f"Overdue jobs: {current.overdue:,} (past a run_timeout, cancelled or held by a pause, and still in a call)"
+        yield f"Overdue jobs: {current.overdue:,} (past a run_timeout or cancelled, and still in a call)"
     if call := current.oldest_call:
         age = common.format_duration(current.at - call.started_at)
         yield f"The oldest running call is {call.name or common.format_key(call.key)}, for {age} on {call.worker}."

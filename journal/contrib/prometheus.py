@@ -56,7 +56,7 @@ _STATUS_METRICS: Final = {
     "journal_workers": (("handler",), "Running background workers."),
     "journal_jobs_overdue": (
         (),
-        "Jobs that are past a run_timeout, cancelled or held by a pause, and still in a call.",
+        "Jobs that are past a run_timeout or cancelled, and still in a call.",
     ),
     "journal_oldest_call_age_seconds": ((), "How long the oldest running attempt of an effect has taken."),
     "journal_limit_saturated": (("limit",), "1 if jobs are in line for the limit or it has no room, otherwise 0."),

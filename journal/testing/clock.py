@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
-from collections.abc import Iterator
 from datetime import datetime, timedelta
 from typing import Final
 
 from journal import App
-from journal._core.jobs.model.declarations import AppContext
 from journal._core.validation import to_deadline
 from journal.admin import Admin
 from journal.app.context import reject_in_job
@@ -83,8 +80,7 @@ def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | 
     jumps, unfinished = 0, math.inf
     while True:
         worker = Dispatcher(opener, app._concurrency)  # noqa: SLF001 - private to users
-        with _skipping_nested_waits(opener.get().app, clock):
-            worker.recover()
+        worker.recover()
         due = worker.next_due(with_ticks=end is not None)
         if end is not None:
             due = None if clock.now >= end else min(due or end, end)
@@ -95,20 +91,6 @@ def fast_forward(app: App, clock: ManualClock, *, until: datetime | timedelta | 
                 unfinished = _check_progress(app, unfinished)
             jumps += 1
         clock.now = max(clock.now, due)
-
-
-@contextlib.contextmanager
-def _skipping_nested_waits(app: AppContext, clock: ManualClock) -> Iterator[None]:
-    """Move the clock for the calls that wait inside an effect or step, since `recover` waits for them."""
-
-    def skip_to(time: int) -> None:
-        clock.now = max(clock.now, time)
-
-    before, app.on_nested_wait = app.on_nested_wait, skip_to
-    try:
-        yield
-    finally:
-        app.on_nested_wait = before
 
 
 def _check_progress(app: App, before: float) -> int:

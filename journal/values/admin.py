@@ -284,7 +284,7 @@ class WorkerInfo(msgspec.Struct, _Response, frozen=True):
         handlers: The names of the handlers whose jobs it runs.
         jobs: The jobs that it is running, and that count against its `concurrency`.
         overdue: Its jobs that seem stuck: they are still in a call, although they were cancelled or the call's
-            `run_timeout` has passed, or the call is waiting for a paused effect inside it.
+            `run_timeout` has passed.
     """
 
     host: str

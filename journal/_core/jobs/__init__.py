@@ -24,7 +24,7 @@ if the job has changed since it was read. `journal._format.job_index` derives th
     LABELS, LABELLED                    each job's labels, and each label's jobs
     LIMITS, HOLDERS, SATURATED          the counts of limits: by name, by the owners of their slots, and with waiters
     PAUSES, RETIRED, SCHEDULES          the state of handlers and effects
-    EXPIRY                              direct calls and tombstones by time, nested calls, and what is left of deleted jobs
+    EXPIRY                              direct calls and tombstones by time, and what is left of deleted jobs
 
 One job, from start to end:
 

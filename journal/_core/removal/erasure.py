@@ -25,7 +25,7 @@ from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.removal import needed
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._format.job_index import CALLS, EVENTS, JOBS, NESTED_CALLS, callee_key, labels_key
+from journal._format.job_index import CALLS, EVENTS, JOBS, labels_key
 from journal._format.records import (
     CLEARED,
     CONTENT_FIELDS,
@@ -158,7 +158,6 @@ class _Plan:
         self.reader: Reader = ctx.store
         self.rows: dict[int, Row] = {}
         self._callees: set[tuple[str, bytes]] = set()
-        self._checked_callees: set[bytes] = set()
         self._ctx = ctx
         self._signature = {"actor": actor, "note": note}
 
@@ -166,7 +165,6 @@ class _Plan:
         """Call `build(self)` to collect records from `reader`, and return the write that erases their content."""
         self.reader, self.rows = reader, {}
         self._callees.clear()
-        self._checked_callees.clear()
         build(self)
         writes, rewrites, at = [], [], self._ctx.now()
         for position, row in sorted(self.rows.items()):
@@ -204,23 +202,15 @@ class _Plan:
                 self.add_callee(kind, key)
 
     def add_callee(self, kind: str, key: bytes) -> None:
-        """Add an effect or step, and those that it has called at any depth."""
-        pending = [(kind, key)]
-        while pending:
-            callee = pending.pop()
-            if callee not in self._callees:
-                self._callees.add(callee)
-                self._add_records(*callee)
-                links = checked(scan_all(self.reader, NESTED_CALLS + callee_key(*callee)))
-                pending += [(link.record.kind, link.record.key) for link in links]
-
-    def _add_records(self, kind: str, key: bytes) -> None:
         """Add the records of an effect or step, and its `CallRecord`s, which store its arguments."""
+        if (kind, key) in self._callees:  # Many jobs can share a key.
+            return
+        self._callees.add((kind, key))
         outcomes = history.read_outcomes(self.reader, kind, key)
         calls = list(job_reading.read_callers(self.reader, kind, key))
         if outcomes and kind == "effect":
             _check_effect(outcomes[0], [call.record for call in calls])
-        for job in needed.calling_jobs(self.reader, callee_key(kind, key), self._checked_callees):
+        for job in needed.calling_jobs(self.reader, kind, key):
             self._check_job(job, f"{kind} {describe_key(decode_key(key))}")
         self._add(*calls)
         self.rows |= {row.position: row for row in outcomes}

@@ -121,8 +121,7 @@ class Expiry:
         """Delete the calls of some rows of `DIRECT_CALLS`, apart from those that are still needed."""
         calls = [row for row in rows if row.record.name in self._scope.callees]
         self._read_callees(calls)
-        self._deletion.read(listed=[_outer_prefix(row.record) for row in calls])
-        calls = [row for row in calls if not self._is_needed(row.record, []) and not self._is_in_active_job(row.record)]
+        calls = [row for row in calls if not self._is_needed(row.record, [])]
         self._delete_calls([(row, row.record.at) for row in calls])
 
     def expire_operations(self, rows: list[Job]) -> bytes | None:
@@ -213,13 +212,6 @@ class Expiry:
             or needed.is_unsettled(state, [call], jobs)
             or needed.has_pending_outcome(self._late_events(call))
         )
-
-    def _is_in_active_job(self, call: CallRecord) -> bool:
-        """Return whether a call was made inside an effect or step that its job may run again."""
-        if not self._deletion.keys(_outer_prefix(call)):
-            return False
-        callee = call.outer or keys.callee_key(call.kind, call.key)
-        return any(map(needed.is_active, needed.calling_jobs(self._deletion.reader, callee, set())))
 
     def _delete_calls(self, calls: list[tuple[Call, int]]) -> None:
         """Delete calls, each given with the time at which its caller finished."""
@@ -400,10 +392,6 @@ def _tombstone_of(call: CallRecord, state: Any, used_at: int) -> ExpiredKey:
 
 def _late_prefix(call: CallRecord) -> bytes:
     return store.LATE_OUTCOMES + store.digest(call.key)
-
-
-def _outer_prefix(call: CallRecord) -> bytes:
-    return keys.OUTER_CALLS + keys.callee_key(call.kind, call.key)
 
 
 def _callers_prefix(call: CallRecord) -> bytes:

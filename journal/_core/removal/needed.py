@@ -18,7 +18,7 @@ from journal._core.jobs.changes import late_outcomes, resuming
 from journal._core.jobs.model import reading
 from journal._core.log.streams import read_epoch
 from journal._format import job_index as keys, records
-from journal._format.job_index import CALLERS, JOBS, OUTER_CALLS, callee_key, key_of
+from journal._format.job_index import CALLERS, JOBS, callee_key, key_of
 from journal._format.records import CallRecord, EffectEntry, JobRecord
 from journal._store import Reader, Row
 from journal.errors import InvalidCompactionError
@@ -77,18 +77,9 @@ def duplicated_keys(reader: Reader) -> set[bytes]:
     return {state.record.key for _, state in late_outcomes.read_duplicates(reader)}
 
 
-def calling_jobs(reader: Reader, callee: bytes, seen: set[bytes]) -> Iterator[JobRecord]:
-    """Yield the jobs that need an effect or step while they are active: they have called it, at any depth.
-
-    `callee` comes from `callee_key`. Those in `seen` are skipped, and those that were examined are added to it.
-    """
-    pending = [callee]
-    while pending:
-        callee = pending.pop()
-        if callee not in seen:
-            seen.add(callee)
-            yield from _read_jobs(reader, [JOBS + call.record.job for call in _scan(reader, CALLERS + callee)])
-            pending += [link.record.outer for link in _scan(reader, OUTER_CALLS + callee)]
+def calling_jobs(reader: Reader, kind: str, key: bytes) -> list[JobRecord]:
+    """Return the jobs that have called an effect or step, and so need it while they are active."""
+    return _read_jobs(reader, [JOBS + call.record.job for call in _scan(reader, CALLERS + callee_key(kind, key))])
 
 
 # Jobs

@@ -12,7 +12,6 @@ from journal._core.effects import reading as effect_reading
 from journal._core.history import read_versions
 from journal._core.removal import needed
 from journal._core.validation import check_function, check_time
-from journal._format.job_index import callee_key
 from journal._format.records import ACCEPTED, CLEARED, EffectEntry, PrunedRecord, StepRecord
 from journal.errors import JournalFullError
 
@@ -97,7 +96,7 @@ def _decide_prune(
         if current is None or current.position != state.position:
             continue
         kind, key = "step" if isinstance(state.record, StepRecord) else "effect", state.record.key
-        callers = needed.calling_jobs(reader, callee_key(kind, key), set())
+        callers = needed.calling_jobs(reader, kind, key)
         if (kind == "effect" and key in duplicated) or any(map(needed.is_active, callers)):
             continue
         events: list[_Prunable] = [state]

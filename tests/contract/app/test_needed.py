@@ -98,32 +98,6 @@ def test_retention_keeps_the_operation_of_a_low_level_effect(app: App, clock: Ma
     assert (list(app.jobs()), [order.op_id for order in j.read("orders")]) == ([], ["a"])
 
 
-def test_step_inside_an_effect_of_an_unfinished_job_is_not_pruned(app: App, clock: ManualClock) -> None:
-    failures = [NotPerformed("busy")]
-
-    @app.step(once_per=lambda user: user)
-    def find_customer(user: str) -> str:
-        return "cus_1"
-
-    @app.effect
-    def charge(user: str) -> str:
-        customer = find_customer(user)
-        if failures:
-            raise failures.pop()
-        return customer
-
-    @app.handler
-    def pay(user: str) -> str:
-        return charge(user)
-
-    job = pay.submit("ann", id="a")
-    app.recover()
-
-    assert app.journal.prune_effects(settled_before=clock.now + 1) == 0
-    fast_forward(app, clock, until=60)
-    assert job.result(0) == "cus_1"
-
-
 @pytest.mark.parametrize("attempts", [1, 2])
 def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_again(
     app: App, clock: ManualClock, attempts: int

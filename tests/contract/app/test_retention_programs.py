@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from journal import App, Retry
+from journal import App
 from journal.admin import Admin
 from journal.errors import EffectConflictError
 from journal.testing import ManualClock, fast_forward
@@ -312,38 +312,6 @@ def test_jobs_that_submit_each_other_end_after_one_id_is_forgotten(app: App, clo
         clock.advance(WEEK)
 
     assert log == ["a", "a"]
-
-
-def test_result_of_a_nested_call_is_kept_while_its_job_may_run_the_outer_one_again(
-    app: App, clock: ManualClock
-) -> None:
-    log = []
-
-    @app.effect(once_per=lambda user: user)
-    def create_customer(user: str) -> str:
-        log.append(user)
-        return "cus_1"
-
-    @app.effect(idempotent=True, retry=Retry(attempts=1))
-    def charge(user: str) -> str:
-        customer = create_customer(user)
-        if is_down:
-            raise ConnectionError
-        return customer
-
-    @app.handler
-    def pay(user: str) -> str:
-        return charge(user)
-
-    is_down = True
-    job = pay.submit("ann", id="1")
-    fast_forward(app, clock, until=2 * DAY)
-    is_down = False
-    job.retry()
-    app.recover()
-    assert (job.result(0), log) == ("cus_1", ["ann"])
-    fast_forward(app, clock, until=2 * WEEK)
-    assert list(app.journal.effects()) == []
 
 
 def test_child_of_a_reused_id_runs_again_while_its_own_old_child_is_unfinished(app: App, clock: ManualClock) -> None:

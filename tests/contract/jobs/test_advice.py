@@ -316,14 +316,14 @@ def test_result_cannot_be_stored(service: Service, kind: str) -> None:
 
 
 def test_effect_is_called_inside_a_step(service: Service) -> None:
-    def release(**options: Any) -> None:
-        app, mail = service.release(), service.mail(**options)
-        notify = app.step(name="notify")(lambda: mail("ann"))
-        service.run(app.handler(name="work")(lambda _: notify()))
+    def release(*, is_fixed: bool) -> None:
+        app, mail = service.release(), service.mail()
+        notify = app.step(name="notify")(lambda: None if is_fixed else mail("ann"))
+        service.run(app.handler(name="work")(lambda _: [notify(), mail("ann")]))
 
-    release()
-    service.advises("error", "declare once_per=")
-    release(once_per=lambda to: to)
+    release(is_fixed=False)
+    service.advises("error", "make both calls in the handler")
+    release(is_fixed=True)
     service.retry()
     service.completes("ann")
 

@@ -1,6 +1,5 @@
 """Failed attempts, exhausted retries and misuse."""
 
-import asyncio
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -227,7 +226,9 @@ def test_bad_option_raises_at_decoration(decorator: str, options: Any, error: ty
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
 @pytest.mark.parametrize("error", [NotPerformed(), RetryAfter(5), ConnectionRefusedError(), KeyError()], ids=repr)
-def test_exception_from_a_nested_call_proves_nothing(site: Site, app: App, kind: str, error: Exception) -> None:
+def test_exception_from_a_call_in_an_effects_thread_proves_nothing(
+    site: Site, app: App, kind: str, error: Exception
+) -> None:
     refuse = Stub(error)
     declare: Any = partial(app.effect, idempotent=True) if kind == "effect" else app.step
     notify = declare(name="notify", once_per=lambda: 1)(lambda: refuse())
@@ -241,19 +242,6 @@ def test_exception_from_a_nested_call_proves_nothing(site: Site, app: App, kind:
     job = app.handler(name="fulfil")(lambda _: charge()).submit(1, id="a")
     site.run()
     assert (status(job), site.done) == (("parked", "uncertain"), ["charge"])
-
-
-def test_exception_from_a_nested_async_effect_proves_nothing(site: Site, app: App) -> None:
-    @app.effect(once_per=lambda: 1)
-    async def notify() -> None:
-        raise NotPerformed
-
-    @app.effect(once_per=lambda: 1)
-    async def charge() -> None:
-        await notify()
-
-    with pytest.raises(EffectUnresolvedError, match="may have happened, so call again"):
-        asyncio.run(charge())
 
 
 def test_exception_from_a_step_in_a_lookup_is_a_failed_lookup(site: Site, app: App) -> None:

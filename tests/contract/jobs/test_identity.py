@@ -185,7 +185,7 @@ def test_call_outside_a_job_or_inside_another_call_needs_once_per(site: Site, ap
     job = fulfil.submit(1, id="a")
     site.run()
 
-    assert "inside an effect or step" in job.info().error
+    assert "make both calls in the handler" in job.info().error
     assert site.done == []
 
 

@@ -287,8 +287,7 @@ def test_retry_after_holds_the_limit_or_else_the_call_and_uses_no_attempt(
     assert (site.done, list(map(status, jobs))) == (expected, [COMPLETED] * 2)
 
 
-@pytest.mark.parametrize("is_nested", [False, True])
-def test_one_hosts_retry_after_does_not_stop_other_hosts(site: Site, app: App, is_nested: bool) -> None:
+def test_one_hosts_retry_after_does_not_stop_other_hosts(site: Site, app: App) -> None:
     sockets = app.limit("sockets", concurrency=20)
 
     @app.effect(once_per=lambda host: host, limit=[sockets, app.limit("host", concurrency=3).by(lambda host: host)])
@@ -296,14 +295,9 @@ def test_one_hosts_retry_after_does_not_stop_other_hosts(site: Site, app: App, i
         if host == "angry":
             raise RetryAfter(DAY)
 
-    @app.step(once_per=lambda host: host, limit=sockets)
-    def notify(host: str) -> None:
-        post(host)
-
-    send = notify if is_nested else post
     with pytest.raises(RetryAfter):
-        send("angry")
-    job = app.handler(name="webhook")(lambda host: send(host)).submit("calm", id="1")
+        post("angry")
+    job = app.handler(name="webhook")(lambda host: post(host)).submit("calm", id="1")
     site.recover()
     assert status(job) == COMPLETED
 

@@ -154,32 +154,8 @@ def test_effect_that_was_only_looked_up_after_a_restore_does_not_run_on_another_
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("has_happened", [False, True])
-def test_effect_inside_a_call_of_an_old_job_is_looked_up_after_a_restore(
-    site: Site, app: App, tmp_path: Path, has_happened: bool
-) -> None:
-    times: list[int] = []
-    charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: times.append(site.clock()))
-    charge.reconcile(lambda: "found" if times else None)
-    tool = app.step(name="tool")(lambda order: charge(order))
-    job = app.handler(name="fulfil")(lambda order: tool(order)).submit(1, id="a")
-    app.journal.backup(tmp_path / "backup")
-    restored_at = site.clock()
-    if has_happened:
-        site.run()
-
-    restore(site, tmp_path / "backup")
-    site.recover()
-    assert (status(job) == COMPLETED) == has_happened
-    app.journal.confirm_restored()
-    site.run()
-    assert (status(job), len(times)) == (COMPLETED, 1)
-    assert has_happened or times[0] >= restored_at + 60 * 10**9
-
-
-@pytest.mark.lmdb
 @pytest.mark.parametrize("is_confirmed", [False, True])
-@pytest.mark.parametrize("caller", ["step", "application"])
+@pytest.mark.parametrize("caller", ["job", "application"])
 def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_can_arrive(
     site: Site, app: App, tmp_path: Path, caller: str, is_confirmed: bool
 ) -> None:
@@ -187,11 +163,10 @@ def test_open_effect_is_not_repeated_while_an_attempt_that_a_restore_has_lost_ca
     charge = app.effect(name="charge", once_per=lambda order: order, grace=60)(lambda order: send())
     find = Stub(NotPerformed())
     charge.reconcile(lambda: find())
-    tool = app.step(name="tool")(lambda order: charge(order))
-    fulfil = app.handler(name="fulfil")(lambda order: tool(order))
+    fulfil = app.handler(name="fulfil")(lambda order: charge(order))
 
     def call() -> None:
-        if caller == "step":
+        if caller == "job":
             fulfil.submit(1, id="a")
         else:
             with contextlib.suppress(EffectUnresolvedError):

@@ -224,7 +224,7 @@ class Service:
         self.handlers["tick"] = tick
 
     def _declare_limited_handlers(self) -> None:
-        app, port, charge = self.app, self._port, self._charge
+        app, charge = self.app, self._charge
         pack = self._effect("pack", idempotent=True)
         carrier = app.limit("carrier", rate=RATES["ship"], concurrency=CONCURRENCY["ship"])
         ship = self._effect("ship", has_lookup=True, limit=carrier)
@@ -233,17 +233,13 @@ class Service:
         hook = self._effect("hook", has_lookup=True, limit=endpoints.by(lambda text: text))
         office = app.limit("office", concurrency=CONCURRENCY["stamp"])
         stamp = self._effect("stamp", idempotent=True, once_per=lambda key: key, limit=office)
+        issue = self._effect("issue", idempotent=True, limit=office)
         tenants = app.limit("tenants", concurrency=CONCURRENCY["render"])
         packers = app.limit("packers", concurrency=CONCURRENCY["pack"] - self._release % 2)
 
-        @app.effect(idempotent=True, limit=office, retry=RETRY)
-        def issue(name: str) -> Receipts:
-            key = f"{name}/issue"
-            return stamp(f"{name}/stamp") | {key: send(port, "issue", key, "", is_idempotent=True)}
-
         @self._handler(priority=priority_of)
         def invoice(name: str) -> Receipts:
-            return issue(name)
+            return stamp(f"{name}/stamp") | issue(f"{name}/issue")
 
         @self._handler(limit=tenants.by(account_of), priority=priority_of)
         def webhook(name: str) -> Receipts:

@@ -256,7 +256,7 @@ def test_excluded_argument_is_masked(site: Site, value: Any, show: Callable[[Any
     site.check("ValueError: refused")
 
 
-@pytest.mark.parametrize("place", ["step", "lookup", "key", "handler", "hook", "inner", "outer", "low level"])
+@pytest.mark.parametrize("place", ["step", "lookup", "key", "handler", "hook", "low level"])
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, place: str, is_direct: bool) -> None:
     app, login = site.app, Login(SECRET)
@@ -268,19 +268,9 @@ def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, p
     def with_secret(login: Login) -> None:
         refuse(login)
 
-    @app.step(once_per=lambda: 1, retry=ONCE)
-    def without_secret() -> None:
-        refuse()
-
-    @app.effect(once_per=lambda: 1, retry=ONCE)
-    def outer() -> None:
-        with_secret(login)
-
     @app.effect(once_per=lambda login: refuse(login) if place == "key" else 1, exclude=["login"], retry=ONCE)
     def charge(login: Login) -> None:
-        if place == "inner":
-            without_secret()
-        elif place == "low level":
+        if place == "low level":
             app.journal.effect("low", run=refuse, reconcile=refuse)
         elif place != "handler":
             raise TimeoutError
@@ -288,8 +278,6 @@ def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, p
     def call() -> None:
         if place == "step":
             with_secret(login)
-        elif place == "outer":
-            outer()
         charge(login)
         refuse()
 
@@ -310,41 +298,22 @@ def test_excluded_argument_is_masked_in_the_errors_of_related_code(site: Site, p
 
 
 def test_excluded_arguments_of_concurrent_async_calls_are_masked(site: Site) -> None:
-    @site.app.step(once_per=lambda number: number, exclude=["login"])
-    async def inner(number: int, login: Login) -> None:
+    @site.app.effect(once_per=lambda number: number, exclude=["login"])
+    async def charge(number: int, login: Login) -> None:
         raise ValueError(f"refused {number} for {login}")
 
-    @site.app.effect(once_per=lambda number: number)
-    async def outer(number: int) -> None:
-        await inner(number, Login(f"{SECRET}-{number}"))
+    async def pay(number: int) -> None:
+        await charge(number, Login(f"{SECRET}-{number}"))
 
     @site.app.handler
     async def work(_: int) -> None:
-        await asyncio.gather(outer(1), outer(2))
+        await asyncio.gather(pay(1), pay(2))
 
     with pytest.raises(EffectUnresolvedError, match=r"refused 3 for Login\(value='\*\*\*'\)"):
-        asyncio.run(outer(3))
+        asyncio.run(pay(3))
     work.submit(1, id="a")
     site.app.recover()
     site.check("refused 1 for")
-
-
-def test_excluded_argument_in_a_background_lookup_is_masked(site: Site) -> None:
-    @site.app.step(once_per=lambda: 1, exclude=["login"])
-    def search(login: Login) -> None:
-        raise ValueError(f"refused {login}")
-
-    @site.app.effect(once_per=lambda: 1, retry=ONCE)
-    def charge() -> None:
-        raise TimeoutError
-
-    charge.reconcile(lambda: search(Login(SECRET)))
-    with pytest.raises(EffectUnresolvedError):
-        charge()
-    fast_forward(site.app, site.clock)
-    site.run(lambda: 1 / 0)
-    site.check("Error")
-    assert "refused" in cli.run("log", site.path, "--json").output
 
 
 @pytest.mark.parametrize("kind", [ValueError, OSError])

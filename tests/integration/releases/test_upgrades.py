@@ -1,13 +1,19 @@
 """Work that a release has started continues after an upgrade. README.md describes the fixtures."""
 
+import contextlib
 import json
 import shutil
 from collections import Counter
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from journal import App
+from journal.admin import Admin
+from journal.errors import EffectPrunedError
+from journal.testing import ManualClock
 from tests.integration.releases.edits import EDITS
 from tests.support import cli
 from tests.support.releases import RELEASES, STORES, Fixture, checksum, run_program
@@ -70,6 +76,27 @@ def test_migrated_journal_finishes_as_it_does_without_an_upgrade(
     assert {name: job for name, job in jobs.items() if job["status"] not in ("completed", "failed", "cancelled")} == {}
     for part, expected in fixture.report().items():
         assert report[part] == expected
+    run_command("store", "verify", location)
+
+
+@pytest.mark.lmdb
+def test_nested_call_of_version_0_4_is_erased_and_expires_like_a_direct_call(tmp_path: Path) -> None:
+    location, what = str(tmp_path / "data"), "tool 0 of refund close. "
+    Fixture("v0.4", "agent", "lmdb").load(location, tmp_path)
+    run_command("store", "migrate", location)
+    clock = ManualClock()
+    with contextlib.closing(App(location, clock=clock, retention=timedelta(days=1))) as app:
+
+        @app.effect(once_per=lambda what: what)
+        def pay_back(what: str) -> str:
+            return "paid again"
+
+        assert Admin(app.journal).erase_effect(("pay_back", what), actor="ann", reason="request") > 0
+        clock.advance(timedelta(days=2))
+        app.recover()
+        assert ("pay_back", what) not in [effect.key for effect in app.journal.effects()]
+        with pytest.raises(EffectPrunedError):
+            pay_back(what)
     run_command("store", "verify", location)
 
 

@@ -81,7 +81,6 @@ class LimitState:
         self.held_until = record.held_until - error if record.held_until - error > now else 0
         self.has_waiters = record.has_waiters
         self.has_new_waiter = False
-        self.nested_waits = set(record.nested_waits)
         self._starts = [(at - error, number) for at, number in record.starts]
 
     def room(self, job: bytes = b"") -> float:
@@ -178,7 +177,6 @@ class LimitState:
             held_until=self.held_until,
             has_waiters=has_waiters,
             check_at=self.wake_at() if has_waiters else self._expires_at(),
-            nested_waits=tuple(sorted(wait for wait in self.nested_waits if wait[1] in self.holders.get(wait[0], ()))),
         )
         if self._row is None:
             return Write(records=[replace(new, at=self._now)]) if index_keys(new) else None
@@ -266,14 +264,6 @@ class LimitStates:
         """Return whether a job is in line for a count before a `limit_rank`."""
         rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
         return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
-
-    def awaited_through(self, key: bytes) -> list[bytes]:
-        """Return a count, the counts that calls inside its holders have waited for, and so on."""
-        found = [key]
-        for current in found:
-            (count,) = self.load([current])
-            found += sorted({awaited for _, _, awaited in count.nested_waits}.difference(found))
-        return found
 
     def add_waiter(self, count: LimitState, awaited_limits: tuple[bytes, ...], job: bytes) -> None:
         """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""

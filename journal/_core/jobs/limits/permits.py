@@ -1,21 +1,13 @@
-"""Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned.
-
-A call inside an effect, step or lookup is *nested*. It cannot suspend its job, so it waits in place and ahead of the line.
-If one of its callers has a slot that it needs, it borrows that slot from the nearest one. To keep such waits
-rare, a function counts as paused if this process has seen it call an effect that is paused.
-"""
+"""Permission for one call of an effect or step to start, as far as limits, `RetryAfter` and pauses are concerned."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager, nullcontext
-from contextvars import ContextVar
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
 from journal._core.jobs.limits.limits import (
-    LimitState,
     LimitStates,
     changing_counts,
     counts_for,
@@ -24,14 +16,12 @@ from journal._core.jobs.limits.limits import (
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
 from journal._core.jobs.model.reading import all_rows, dead_among, first_rows, get_all
 from journal._core.jobs.model.states import appended, combine
-from journal._core.requests import Pause, Read, Steps, Suspended
+from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
 from journal._format.records import JobRecord
 from journal._store import PAGE_RECORDS, Decision, Reader, Row, SpaceClass, Write, pack_u64, prefix_end
-from journal._support.marks import is_nested, mark_misuse
-from journal._support.variables import setting
 from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
@@ -39,44 +29,32 @@ T = TypeVar("T")
 _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""
 
-_CLOCK_STOPPED_SECONDS: Final = 30.0
-"""How long a nested call waits for a clock that does not move, which leaves a test's other thread time to move it."""
-
-current_permit: Final[ContextVar[Permit | None]] = ContextVar("journal_permit", default=None)
-"""The permit of the innermost call whose function or lookup is running."""
-
 
 @dataclass(eq=False)
 class Delayed(Suspended):
     """Raised instead of starting a call.
 
     Attributes:
-        count: The count that the call has to wait for, or `None`.
+        count: The count that the call has to wait for, or `None` if its effect is paused.
         retry_at: When the count may have room.
-        paused: The name of the paused effect that the call has to wait for, or an empty string.
     """
 
     count: bytes | None = None
     retry_at: int | None = None
-    paused: str = ""
 
     def name(self) -> str:
-        """Return the name of the limit or of the paused effect, or an empty string for a hold without a limit."""
-        return keys.split_count_key(self.count)[0] if self.count else self.paused
+        """Return the name of the limit, or an empty string for a pause or for a hold without a limit."""
+        return keys.split_count_key(self.count)[0] if self.count else ""
 
 
 class Permit:
     """Takes and releases the counts of one call. A call without limits has a count of its own, for `RetryAfter`.
 
+    `claim` is that of the job, if a handler has made the call.
+
     Attributes:
-        claim: The claim of the job, if its handler has made the call.
-        overdue_after: That job's `Execution.overdue_after`.
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
-        waited_seconds: How long nested calls have waited in place.
-        is_running: Whether an attempt is in progress.
-        slots: By count, the permit number of each slot that the call has taken or borrowed.
-        borrowers: By count, the nested call that is using such a slot.
     """
 
     def __init__(
@@ -88,9 +66,7 @@ class Permit:
         *,
         claim: Row[JobRecord] | None = None,
         since: int = 0,
-        overdue_after: Callable[[float], AbstractContextManager[Any]] = nullcontext,
     ) -> None:
-        self.overdue_after = overdue_after
         self.since = since
         self.was_delayed = False
         self._app = app
@@ -98,32 +74,11 @@ class Permit:
         self._key = key
         self._arguments = arguments
         self._job, self._priority = b"", 0
-        self._caller = current_permit.get()
-        self.claim = claim
         if claim is not None:
-            self._caller = None
             self._job, self._priority = keys.key_of(claim.record), claim.record.priority
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
         self._counted_at = 0
-        self.waited_seconds = 0.0
-        self.is_running = False
-        self.slots: dict[bytes, int] = {}
-        self.borrowers: dict[bytes, Permit] = {}
-        self._lenders: dict[bytes, Permit] = {}
-
-    def callers(self) -> list[Permit]:
-        """Return the permits of the running calls that this one is nested in, from the innermost."""
-        caller = self._caller
-        if caller is None or caller._app is not self._app:  # noqa: SLF001 - the same class
-            return []
-        if caller.is_running:
-            return [caller, *caller.callers()]
-        return caller.callers()
-
-    def is_inside_effect(self) -> bool:
-        """Return whether one of the callers is an effect."""
-        return any(caller.spec.kind == "effect" for caller in self.callers())
 
     def counts(self) -> tuple[bytes, ...]:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
@@ -135,18 +90,9 @@ class Permit:
             self._counts = (keys.call_count_key(self.spec.name, self._key),)
         return self._counts
 
-    def pauses(self) -> dict[bytes, str]:
-        """Return the effects whose pause keeps the function from starting, by `pause_key`."""
-        inner = self._app.inner_effects.get(self.spec.name, {})
-        if self.spec.kind == "step":
-            return inner
-        return {keys.pause_key("effect", self.spec.name): self.spec.name} | inner
-
-    def note_nesting(self) -> None:
-        """Make the pauses of this call apply to later calls of its callers' functions."""
-        known = self._app.inner_effects
-        for caller in self.callers():
-            known[caller.spec.name] = known.get(caller.spec.name, {}) | self.pauses()
+    def pauses(self) -> list[bytes]:
+        """Return the keys of the pauses that keep an attempt of the effect from starting."""
+        return [keys.pause_key("effect", self.spec.name)]
 
     def guards(self) -> dict[bytes, int] | None:
         """Return the guards under which an effect may start without reading anything, if that is worth a try."""
@@ -154,11 +100,11 @@ class Permit:
             return None
         return dict.fromkeys([*self.pauses(), LIMITS + self.counts()[0]], 0)
 
-    def taker(self, now: int, pauses: Mapping[bytes, str]) -> Decision:
+    def taker(self, now: int, pauses: Sequence[bytes]) -> Decision:
         """Return the decision that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
-        `now` is the call's place in line, unless it has one. `pauses` is empty for a lookup, and otherwise comes from
-        the method of that name. Call `confirm` after the commit.
+        `now` is the call's place in line, unless it has one. `pauses` is empty for a step or lookup, and otherwise
+        comes from the method of that name. Call `confirm` after the commit.
         """
         app, wanted = self._app, self.counts()
         self.since = self.since or now
@@ -166,114 +112,29 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader, cache: dict[Any, Any]) -> Write:
-            self._check_claim(reader)
             rows = get_all(reader, [*pauses, *(LIMITS + key for key in wanted)])
-            for key, effect in pauses.items():
+            for key in pauses:
                 if rows.pop(key):
-                    raise Delayed(paused=effect)
+                    raise Delayed
             counts = LimitStates.of(app, reader, cache)
             self._counted_at = counts.now
             counts.add(rows)
-            if self.callers():
-                for count in counts.load(wanted):
-                    if not self._admits_nested(count):
-                        raise Delayed(count.key, count.next_start_at())
-            elif blocker := counts.find_blocker(wanted, self._job, rank):
+            if blocker := counts.find_blocker(wanted, self._job, rank):
                 raise Delayed(blocker.key, blocker.retry_at())
             for count in counts.load(wanted):
-                if count.key in self._lenders:
-                    count.add_start()
-                    continue
                 count.take(self._job, app.ctx.store.owner, number)
                 if count.bounds.concurrency:
                     self._number = number  # Even a commit that raises may have been applied.
-                    self.slots[count.key] = number
                     app.held_permits.add(number)
             return combine(counts.writes())
 
         return Decision(take, merges=True)
 
-    def _admits_nested(self, count: LimitState) -> bool:
-        """Return whether a nested call may start under a count. If so, it has borrowed any slot that a caller has."""
-        if count.next_start_at():
-            return False
-        for caller in self.callers():
-            if number := caller.slots.get(count.key):
-                if caller.borrowers.setdefault(count.key, self) is not self:
-                    return False
-                self._lenders[count.key] = caller
-                self.slots[count.key] = number
-                return True
-        return count.free_slots() > 0
-
-    def wait_in_place(self, delayed: Delayed, pause: Pause, started: float) -> Steps[None]:
-        """Pause a nested call that was refused at the monotonic time `started`, until another try is worth a commit."""
-        app, awaited, retry_at = self._app, delayed.count, delayed.retry_at
-
-        def is_unchanged(reader: Reader) -> bool:
-            self._check_claim(reader)
-            if delayed.paused:
-                return any(reader.get([keys.pause_key("effect", delayed.paused)]))
-            if not (awaited and retry_at):
-                return False
-            (count,) = LimitStates(reader, app.ctx.now(), app).load([awaited])
-            return count.next_start_at() == retry_at
-
-        if retry_at:
-            app.on_nested_wait(retry_at)
-        elif awaited:
-            yield from self._note_nested_wait(awaited)
-        first_time, gives_up_at = app.ctx.now(), started + _CLOCK_STOPPED_SECONDS
-        while True:
-            yield pause
-            now = app.ctx.monotonic()
-            for caller in self.callers():
-                caller.waited_seconds += now - started
-            started = now
-            if not (yield Read(is_unchanged, basis=set())):
-                return
-            if retry_at and now >= gives_up_at and app.ctx.now() == first_time:
-                raise RuntimeError(
-                    f"{self.spec.kind} {self.spec.name!r} waits inside another call for a clock that does not move; "
-                    "in a test, run the jobs with fast_forward"
-                )
-
-    def _check_claim(self, reader: Reader) -> None:
-        """Raise `RuntimeError` if a nested call has had to wait, and its job is no longer claimed."""
-        for caller in self.callers():
-            if caller.claim is None or not self.was_delayed:
-                continue
-            (current,) = reader.get([keys.JOBS + keys.key_of(caller.claim.record)])
-            if current is None or current.position != caller.claim.position:
-                raise RuntimeError(
-                    f"{self.spec.kind} {self.spec.name!r} was not started, because its job was cancelled or taken "
-                    f"over while it waited inside {caller.spec.kind} {caller.spec.name!r}"
-                )
-
-    def _note_nested_wait(self, awaited: bytes) -> Steps[None]:
-        """Record that the callers keep their slots until a count has room. Raise `RuntimeError` if it needs those."""
-        app = self._app
-        held: dict[bytes, int] = {}
-        for caller in self.callers():
-            if awaited in caller.slots:  # The wait is for another borrower, which can use this caller's other slots.
-                break
-            held.update(caller.slots)
-
-        def note(counts: LimitStates) -> None:
-            for key in counts.awaited_through(awaited):
-                if key in held:
-                    raise _opposite_orders(self.spec, awaited, key)
-            for count in counts.load(held):
-                count.nested_waits.add((app.ctx.store.owner, held[count.key], awaited))
-
-        if held:
-            yield changing_counts(app, note)
-
-    def take(self, pauses: Mapping[bytes, str]) -> Steps[None]:
+    def take(self) -> Steps[None]:
         """Apply `taker` to a step or a lookup, in a commit of its own, unless that would do nothing."""
-        is_held = Read(lambda reader: any(reader.get([*pauses, LIMITS + self.counts()[0]])), basis=set())
+        is_held = Read(lambda reader: any(reader.get([LIMITS + self.counts()[0]])), basis=set())
         if self.spec.limits or (yield is_held):
-            yield self.taker(self._app.ctx.now(), pauses)
+            yield self.taker(self._app.ctx.now(), ())
             yield from self.confirm()
 
     def confirm(self) -> Steps[None]:
@@ -299,10 +160,6 @@ class Permit:
 
     def release(self) -> Steps[None]:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
-        self.slots.clear()
-        while self._lenders:
-            count, lender = self._lenders.popitem()
-            del lender.borrowers[count]
         number, self._number = self._number, 0
         if not number:
             return
@@ -322,25 +179,19 @@ class Permit:
                 app.on_change()
 
     def releasing(self, steps: Steps[T]) -> Steps[T]:
-        """Run `steps`, in which further calls are nested in this one, and then `release`."""
-        self.is_running = True
+        """Run `steps`, and then `release`."""
         try:
-            with setting(current_permit, self):
-                result = yield from steps
+            result = yield from steps
         except GeneratorExit:
             raise
         except BaseException:
             yield from self.release()
             raise
-        finally:
-            self.is_running = False
         yield from self.release()
         return result
 
     def hold(self, error: RetryAfter) -> Steps[None]:
         """Delay the callers of the call's `by` values, or else of all its counts, as the provider has asked."""
-        if self.spec.limits and is_nested(error):  # The inner call has held its own counts, which may be narrower.
-            return
         wanted = [count for count in self.counts() if not is_shared(count)] or self.counts()
         until = self._app.ctx.now() + nanoseconds(error.delay)
         self.was_delayed = True
@@ -350,16 +201,6 @@ class Permit:
                 count.held_until = max(count.held_until, until)
 
         yield changing_counts(self._app, extend_holds)
-
-
-def _opposite_orders(spec: CallSpec, awaited: bytes, held: bytes) -> RuntimeError:
-    inner, outer = keys.split_count_key(awaited)[0], keys.split_count_key(held)[0]
-    return mark_misuse(
-        RuntimeError(
-            f"{spec.kind} {spec.name!r} needs limit {inner!r} inside a call that holds limit {outer!r}, and another "
-            "call nests them in the opposite order; nest limits in one order, or make the inner call in the handler"
-        )
-    )
 
 
 def confirm_start(app: AppContext, wanted: Iterable[bytes], counted_at: int) -> Steps[None]:

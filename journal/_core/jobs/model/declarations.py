@@ -106,11 +106,9 @@ class AppContext(msgspec.Struct, kw_only=True):
         opened_after: The last position of the log when this process opened the app.
         on_error: Called with the exception of each failed attempt, and the claim of its job if it has one.
         on_change: Called after a commit outside the dispatcher has made a job or a count due.
-        on_nested_wait: Called with the time until which a nested call waits in place, so that a test can skip it.
         declared: The result of `declaration` for each effect and step, and of `limit_declaration` for each used limit.
         running_workers: The names of the handlers of each worker or `recover` call in this process, by its ID.
         dead_workers: The IDs of the listed workers that were dead or silent when the limits were last reviewed.
-        inner_effects: By function, the effects that this process has seen it call at any depth, as in `Permit.pauses`.
         permits: Numbers for the slots that this handle takes in limits.
         held_permits: Those of them that calls are holding, or are about to take.
     """
@@ -122,14 +120,12 @@ class AppContext(msgspec.Struct, kw_only=True):
     process: str
     on_error: Callable[[BaseException, Row[JobRecord] | None], None]
     on_change: Callable[[], None]
-    on_nested_wait: Callable[[int], None] = lambda _: None
     opened_after: int = 0
     handlers: dict[str, HandlerSpec] = {}
     limits: dict[str, Bounds] = {}
     declared: frozenset[str] = frozenset()
     running_workers: dict[int, Collection[str]] = {}
     dead_workers: frozenset[int] = frozenset()
-    inner_effects: dict[str, dict[bytes, str]] = {}
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
     held_permits: set[int] = set()
 

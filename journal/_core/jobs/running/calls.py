@@ -23,6 +23,7 @@ from journal._core.jobs.running.job_calls import CallInJob
 from journal._core.jobs.running.path import check_path, describe_call
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, back_off, fail, retry_call
+from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
 from journal._store import Conflict, Receipt, Row, Write
@@ -133,8 +134,14 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
         if state and state.record.phase is FAILED and state.record.via is not VIA_RUN and ctx.store.is_remote:
             yield from late_outcomes.apply(ctx, self.call.encoded_key)
             state = yield self.call.read_state()
+        if self.call.intent.reconcile is None or ledger.is_open(state):  # An open effect is looked up anyway.
+            return state
         known = self.execution.history.record_of(self.record)
-        yield from self.note_restore(job.root or job.operation, state, known.checked_restore if known else 0)
+        mark = yield from last_restore(ctx)
+        if mark is None or (known and known.checked_restore == mark.at):
+            return state
+        if may_have_lost(mark, job.root or job.operation) and (state is None or state.position <= mark.head):
+            self.restore = mark
         return state
 
     def _attempt(self, state: State | None) -> Steps[State | None]:
@@ -218,10 +225,12 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
                 raise execution.wait("grace", due_at=error.retry_at, effect=key)
             case "run-failed":
                 yield from self._report_failure(**self.budget.after_failure())
+                cause = error.__cause__ or error
+                if marks.is_misuse(cause) and (has_lookup or self.spec.on_uncertain != "park"):
+                    # The job could otherwise complete, although the rest of the function can never run.
+                    raise execution.park("error", cause)
                 if has_lookup:
-                    raise back_off(
-                        execution, self.spec.retry, self.budget.current().runs, error.__cause__ or error, effect=key
-                    )
+                    raise back_off(execution, self.spec.retry, self.budget.current().runs, cause, effect=key)
             case "proof-rejected":
                 if has_lookup and self._has_run:
                     return

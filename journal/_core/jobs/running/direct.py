@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from journal import errors
-from journal._codec.keys import encode_key
 from journal._core.effects.calls import EffectCall
 from journal._core.effects.ledger import is_open, read_effect
 from journal._core.effects.steps import StepCall
@@ -21,14 +20,13 @@ from journal._core.jobs.model.declarations import POLL_SECONDS, AppContext, Call
 from journal._core.jobs.model.states import supersede, sweep
 from journal._core.jobs.running.base_call import BaseCall, C
 from journal._core.jobs.running.recording import Recorder, Update
-from journal._core.jobs.running.retries import THROTTLED_NS_MAX, AppCall, AttemptRefused, Failure, is_permanent
+from journal._core.jobs.running.retries import AppCall, AttemptRefused, Failure, is_permanent
 from journal._core.jobs.running.reuse import despite_retention
 from journal._core.requests import CallbackError, DeadlineError, Pause, Read, Steps, Suspended
 from journal._core.validation import nanoseconds
-from journal._format.job_index import callee_key
 from journal._format.records import UNCERTAIN, VIA_RESOLVE, CallRecord, EffectEntry
 from journal._store import Conflict, Receipt, Row, Write
-from journal._support import marks, redaction
+from journal._support import redaction
 
 T = TypeVar("T")
 
@@ -37,43 +35,22 @@ _DELAYED_LOOKUP_NS: Final = 1_000_000_000
 
 
 def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps[T]]) -> Steps[T]:
-    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`, unless it is nested.
-
-    Inside an effect, a call also waits after its own `RetryAfter`, which would leave that effect's outcome unknown.
-    """
-    pause, endless_pause = Pause(interval_seconds=POLL_SECONDS), Pause(math.inf, POLL_SECONDS)
-    throttled_for = 0
+    """Run `attempt()` again while it is delayed. Raise `LimitExceededError` after `wait_timeout`."""
+    pause = Pause(interval_seconds=POLL_SECONDS)
     while True:
-        started = app.ctx.monotonic()
-        permit.note_nesting()
         try:
             return (yield from permit.releasing(attempt()))
-        except CallbackError as wrapper:
-            error = wrapper.error
-            if not isinstance(error, errors.RetryAfter) or marks.is_nested(error):
-                raise
-            if not permit.is_inside_effect() or throttled_for >= THROTTLED_NS_MAX:
-                raise
-            throttled_for += nanoseconds(error.delay)
-            yield from permit.hold(error)
-            delayed = Delayed()
         except Delayed as refusal:
             permit.was_delayed = True
             delayed = refusal
-        callers, count = permit.callers(), delayed.count
-        if count and not callers:
-            yield from permit.keep_place(count)
-        if count:  # There may be no worker to notice a dead holder, or to run the jobs in line.
+        if delayed.count:
+            yield from permit.keep_place(delayed.count)
+            # There may be no worker to notice a dead holder, or to run the jobs in line.
             changed = yield from sweep(permits.free_slots_of_dead_owners(app))
-            changed += yield from sweep(review_counts(app, [count]))
+            changed += yield from sweep(review_counts(app, [delayed.count]))
             if changed:
                 app.on_change()
                 continue
-        if callers:
-            # A pause may last for days, so the job stops counting against its worker's `concurrency`.
-            with callers[-1].overdue_after(0 if delayed.paused else math.inf):
-                yield from permit.wait_in_place(delayed, endless_pause, started)
-            continue
         try:
             yield pause
         except DeadlineError:
@@ -82,7 +59,7 @@ def _when_permitted(app: AppContext, permit: Permit, attempt: Callable[[], Steps
 
 
 class _CallOutsideJob(BaseCall[C]):
-    """A call by the application, or inside an effect or step. `arguments` is the JSON of the stored `values`."""
+    """A call by the application. `arguments` is the JSON of the stored `values`."""
 
     def __init__(self, app: AppContext, call: C, spec: CallSpec, values: Any, arguments: bytes | None = None) -> None:
         record = CallRecord(
@@ -95,16 +72,6 @@ class _CallOutsideJob(BaseCall[C]):
             has_excluded=spec.has_excluded,
         )
         super().__init__(Recorder(app, call.ctx), call, spec, record, lambda: values)
-
-    def _link(self, outer: tuple[str, errors.Key] | None) -> Steps[None]:
-        """Record that the effect or step with the kind and key in `outer` makes this call, so that erasure finds it.
-
-        The link precedes whatever the call stores. A call that only reuses a result gets one too.
-        """
-        if outer is not None:
-            outer_callee = callee_key(outer[0], encode_key(outer[1]))
-            link = CallRecord(b"", self.spec.kind, self.record.key, self.spec.name, is_keyed=True, outer=outer_callee)
-            yield supersede(Row(b"", 0, link), self.call.ctx.now())  # This conflicts if the link exists.
 
     def _store_failure(self, failure: Failure) -> Steps[None]:
         """Report a failed attempt. A storage error is ignored, because the caller should see the original exception."""
@@ -121,13 +88,10 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     """A call of an effect outside a job. It makes one attempt. A worker later reconciles an unknown outcome."""
 
     wait_seconds = None
-    _unchecked_root = 0
 
-    def run(self, outer: tuple[str, errors.Key] | None, root: int) -> Steps[Any]:
-        """Return the effect's result. If it is called inside a call of a job, `root` is as in `JobRecord`."""
-        yield from self._link(outer)
+    def run(self) -> Steps[Any]:
+        """Return the effect's result."""
         self.permit.counts()
-        self._unchecked_root = root
         try:
             attempt = partial(_when_permitted, self.app, self.permit, self._attempt)
             state = yield from despite_retention(self.call.ctx, self.record, attempt)
@@ -148,9 +112,6 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
     def _attempt(self) -> Steps[Row[EffectEntry]]:
         self.failure = None
         state = yield self.call.read_state()
-        if self._unchecked_root:
-            yield from self.note_restore(self._unchecked_root, state)
-            self._unchecked_root = 0
         return (yield from self.settle(state))
 
     def start_attempt(self, write: Write) -> Steps[Receipt | Conflict]:
@@ -169,9 +130,8 @@ class DirectCall(_CallOutsideJob[EffectCall], AppCall):
 class DirectStep(_CallOutsideJob[StepCall]):
     """A call of a step outside a job, and its `StepSupervisor`. It makes one attempt."""
 
-    def run(self, outer: tuple[str, errors.Key] | None) -> Steps[Any]:
+    def run(self) -> Steps[Any]:
         """Return the step's result."""
-        yield from self._link(outer)
         return (yield from despite_retention(self.call.ctx, self.record, self._result))
 
     def _result(self) -> Steps[Any]:
@@ -193,7 +153,7 @@ class DirectStep(_CallOutsideJob[StepCall]):
 
     def before_run(self) -> Steps[None]:
         """Take the step's limits."""
-        return self.permit.take(self.permit.pauses())
+        return self.permit.take()
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit the result together with the call."""

@@ -54,7 +54,6 @@ class CallInJob(BaseCall[C]):
             lambda: values,
             claim=execution.claim,
             since=execution.limited_since,
-            overdue_after=execution.overdue_after,
         )
         self.execution = execution
         self.open_call = open_call

@@ -14,13 +14,12 @@ from journal._codec.keys import encode_key
 from journal._core.effects import protocol
 from journal._core.effects.calls import EffectCall, Progress, Refusal
 from journal._core.effects.evidence import is_negative_answer, is_not_performed
-from journal._core.effects.ledger import is_open, record_of
+from journal._core.effects.ledger import record_of
 from journal._core.jobs.limits.permits import Delayed
 from journal._core.jobs.model.declarations import CallSpec
 from journal._core.jobs.running.base_call import BaseCall
 from journal._core.jobs.running.branches import call_id, first_position
 from journal._core.jobs.running.execution import STORAGE_ERRORS, Execution
-from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.requests import Reconcile, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format.records import IDEMPOTENT, CallRecord, EffectEntry, ParkReason, RestoredRow
@@ -74,7 +73,8 @@ class Failure(msgspec.Struct, frozen=True):
 
 def is_permanent(spec: CallSpec, error: BaseException) -> bool:
     """Return whether an exception is one of the function's final refusals."""
-    return isinstance(error, spec.permanent) and not isinstance(error, RunTimeoutError | errors.RetryAfter)
+    is_listed = isinstance(error, spec.permanent)
+    return is_listed and not isinstance(error, RunTimeoutError | errors.RetryAfter) and not is_misuse(error)
 
 
 class AppCall(BaseCall[EffectCall], ABC):
@@ -129,7 +129,7 @@ class AppCall(BaseCall[EffectCall], ABC):
     def take_permit(self) -> Steps[None]:
         """Take the effect's limits for a lookup. Raise `Delayed` if that is not possible now."""
         yield from self.permit.release()
-        yield from self.permit.take(pauses={})
+        yield from self.permit.take()
 
     def ask(self, request: Reconcile) -> Steps[Any]:
         """Call the lookup, and keep its exception unless that is its answer."""
@@ -139,19 +139,6 @@ class AppCall(BaseCall[EffectCall], ABC):
             if not is_negative_answer(error):
                 self.failure = Failure(error, is_lookup=True)
             raise
-
-    def note_restore(self, root: int, state: Row[EffectEntry] | None, checked_restore: int = 0) -> Steps[None]:
-        """Set `restore` if a restore may have lost an attempt by a job with this `root`.
-
-        An open effect needs no extra lookup. `checked_restore` is as in `CallRecord`.
-        """
-        if self.call.intent.reconcile is None or is_open(state):
-            return
-        mark = yield from last_restore(self.call.ctx)
-        if mark is None or mark.at == checked_restore:
-            return
-        if may_have_lost(mark, root) and (state is None or state.position <= mark.head):
-            self.restore = mark
 
     def rule_out(self, restore: RestoredRow) -> Steps[None]:
         """Do not repeat the lookup if a limit delays the attempt. It would take the attempt's place each time."""

@@ -103,8 +103,8 @@ class StepInJob(CallInJob[StepCall]):
         execution = self.execution
         execution.check()
         yield from execution.confirm_claim()
-        if self.spec.limits or self.budget.current().throttled_for or self.permit.pauses():
-            yield from self.permit.take(self.permit.pauses())
+        if self.spec.limits or self.budget.current().throttled_for:
+            yield from self.permit.take()
         execution.note_started(self.open_call, self.spec, self.permit)
 
     def commit_result(self, write: Write) -> Steps[Receipt | Conflict]:

@@ -98,15 +98,12 @@ def _is_valid(application: Application) -> bool:
     parts: list[Any] = [*application.limits, *application.callees, *application.handlers]
     used = {name for each in parts if not isinstance(each, Limit) for name in each.limits}
     used |= {action.target for handler in application.handlers for action in handler.body}
-    used |= {callee.inner for callee in application.callees}
     used |= {each.arguments[0] for each in application.events if each.method == "submit"}
     used |= {each.arguments[1] for each in application.events if each.method in ("pause", "resume")}
     deployed = [each.arguments[0] for each in application.events if each.method == "deploy"]
     used |= {name for workers in deployed for handlers in workers for name in handlers or ()}
-    inner = {callee.inner for callee in application.callees}
     return (
         bool(application.handlers)
         and used <= {"", *(each.name for each in parts)}
         and all(limit.concurrency or limit.rate for limit in application.limits)
-        and all(callee.is_once_per_customer for callee in application.callees if callee.name in inner)
     )

@@ -23,7 +23,6 @@ FEATURES: Final = {
     "handler limits": 0.25,
     "retry after": 0.25,
     "once per": 0.3,
-    "nesting": 0.25,
     "priority": 0.3,
     "order": 0.25,
     "debounce": 0.12,
@@ -111,15 +110,7 @@ class Generator:
 
     def _callee(self, name: str) -> Callee:
         limits = tuple(limit.name for limit in self.call_limits if self.random.random() < 0.7)
-        # Limits are nested in the order of their names. Opposite orders are an error.
-        inner = [
-            other.name
-            for other in self.callees
-            if other.is_once_per_customer
-            and not other.inner
-            and all(each in limits or each > max(limits, default="") for each in other.limits)
-        ]
-        is_once = self._has("once per", 0.5) or (not self.callees and self._has("nesting", 1))
+        is_once = self._has("once per", 0.5)
         return Callee(
             name,
             is_step=self.random.random() < 0.3,
@@ -127,7 +118,6 @@ class Generator:
             is_once_per_customer=is_once,
             has_result=self.random.random() < 0.5 and not (is_once and "retention" in self.features),
             seconds=self.choose((0, 0, 2, 7)),
-            inner=self.choose(inner) if inner and self._has("nesting", 0.8) else "",
             retry_after=self.choose((20, HOUR)) * self._has("retry after"),
             is_fragile=not is_once and self._has("outages", 0.8),
         )

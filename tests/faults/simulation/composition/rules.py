@@ -212,7 +212,6 @@ class Rules:
         """Check that a request may start. Raise the provider's refusal, if any."""
         now, callee = self.world.time, request.callee
         self.world.log(f"{request.process} starts {callee.name} for {request.job} ({request.customer})")
-        is_nested = any(other.job == request.job for other in self._live_requests())
         self._requests.append(request)
         self._overdue.clear()
         counts = self._counts(callee.limits, request.customer)
@@ -224,11 +223,11 @@ class Rules:
             self.require(not max(since, self.world.stalled_until) < now < until, "RetryAfter is obeyed", callee.name)
         for prefix, at in self._cancelled.items():
             is_cancelled = request.job == prefix or (prefix[-1] == "/" and f"{request.job}/".startswith(prefix))
-            is_late = now > max(at, self.world.stalled_until) + PATIENCE_SECONDS and not is_nested
+            is_late = now > max(at, self.world.stalled_until) + PATIENCE_SECONDS
             self.require(not (is_cancelled and is_late), "a cancellation reaches every descendant", request.job)
         if job := self.jobs.get(request.job):
             self.require(job not in self._doomed, "cancelling a tree starts none of its jobs", job)
-            if counts and not is_nested:
+            if counts:
                 self._check_line_of_call(job, callee, counts)
         if callee.retry_after and request.customer == "bob" and callee.name not in self._refused:
             self._refused.add(callee.name)
@@ -332,10 +331,7 @@ class Rules:
             since, until = self._holds[scope]
             if until + max(self.world.stalled_until - since, 0) > self.world.time:  # A stall delays its commit.
                 return False
-        if callee.is_once_per_customer and any(request.callee is callee for request in self._live_requests()):
-            return False
-        inner = self.callees.get(callee.inner)
-        return inner is None or (self._is_open(inner, job) and self._has_room(self._counts(inner.limits, job.customer)))
+        return not (callee.is_once_per_customer and any(request.callee is callee for request in self._live_requests()))
 
     # Jobs
 
@@ -445,7 +441,7 @@ class Rules:
 
     def _check_line_of_call(self, job: Job, callee: Callee, counts: list[Count]) -> None:
         for other in self.unfinished():
-            if other.reason != "limit" or other.call is not callee or other.handler.limits or callee.inner:
+            if other.reason != "limit" or other.call is not callee or other.handler.limits:
                 continue
             if self._counts(callee.limits, other.customer) != counts or not self._workers_for(other):
                 continue

@@ -42,7 +42,6 @@ class Callee(Data, frozen=True):
 
     Attributes:
         seconds: How long a request takes.
-        inner: The function that it calls.
         retry_after: The delay with which the provider refuses the first request for the customer "bob".
         is_fragile: Whether it has one attempt, which fails during an outage.
     """
@@ -53,7 +52,6 @@ class Callee(Data, frozen=True):
     is_once_per_customer: bool = False
     has_result: bool = False
     seconds: int = 0
-    inner: str = ""
     retry_after: int = 0
     is_fragile: bool = False
 
@@ -148,7 +146,7 @@ def _callee(application: Application, callee: Callee) -> str:
         idempotent=application.is_idempotent and not callee.is_step,
         retry=callee.is_fragile and "Retry(attempts=1)",
     )
-    body = [f"{wait}{callee.inner}(customer, job)"] if callee.inner else []
+    body = []
     if callee.seconds:
         body.append(f"{wait}provider.work{suffix}({callee.seconds})")
     lines = [

@@ -79,10 +79,7 @@ class AppProcess(Process):
         self._stack = contextlib.ExitStack()
 
     def start_worker(self) -> None:
-        # A shutdown that interrupts an effect makes it uncertain, also while a call inside it is waiting.
-        is_nesting = any(callee.inner for callee in self.sim.application.callees)
-        timeout = FINISH_SECONDS_MAX if is_nesting else 30
-        self._stack.enter_context(self.app.worker(handlers=self.handlers, shutdown_timeout=timeout))
+        self._stack.enter_context(self.app.worker(handlers=self.handlers, shutdown_timeout=30))
 
     def next_at(self) -> float:
         """Return the time of the worker's next timer or tick, by the wall clock."""

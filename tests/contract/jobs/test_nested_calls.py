@@ -1,0 +1,95 @@
+"""An app's effect or step cannot be called inside another, or inside a lookup."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from journal import App
+from tests.support.service import Site, status
+
+ADVICE = "effect 'mail' cannot be called inside an effect, step or lookup; make both calls in the handler"
+
+
+@pytest.mark.parametrize(
+    "kind,options,reason",
+    [
+        ("step", {"permanent": RuntimeError}, "error"),
+        ("effect", {"permanent": RuntimeError}, "uncertain"),
+        ("effect", {"not_performed": RuntimeError}, "uncertain"),
+        ("effect", {"idempotent": True}, "error"),
+        ("effect", {"on_uncertain": "continue"}, "error"),
+    ],
+)
+def test_nested_call_parks_the_job_and_its_caller_is_not_repeated(
+    site: Site, app: App, kind: str, options: Any, reason: str
+) -> None:
+    mail = site.effect("mail", once_per=lambda order: order)
+    declare: Any = app.effect if kind == "effect" else app.step
+
+    def charge(order: int) -> None:
+        site.done.append("charge")
+        mail(order)
+
+    pay = declare(**options)(charge)
+    job = app.handler(name="fulfil")(lambda order: pay(order)).submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (("parked", reason), ["charge"])
+    assert ADVICE in job.info().error
+
+
+def test_lookup_does_not_hide_a_refused_call_and_the_corrected_job_completes(site: Site, app: App) -> None:
+    mail = site.effect("mail")
+    is_corrected = False
+
+    @app.effect
+    def charge(order: int) -> str:
+        site.done.append("charge")
+        if not is_corrected:
+            mail(order)
+        return "paid"
+
+    charge.reconcile(lambda: "paid")
+
+    @app.handler
+    def fulfil(order: int) -> None:
+        charge(order)
+        if is_corrected:
+            mail(order)
+
+    job = fulfil.submit(1, id="a")
+    site.run()
+    assert status(job) == ("parked", "error")
+
+    is_corrected = True
+    job.retry()
+    site.run()
+    assert (job.info().status, site.done) == ("completed", ["charge", "mail"])
+
+
+def test_call_inside_a_lookup_fails_the_lookup(site: Site, app: App) -> None:
+    mail = site.effect("mail", once_per=lambda order: order)
+
+    @app.effect
+    def charge(order: int) -> None:
+        site.done.append("charge")
+        raise TimeoutError
+
+    charge.reconcile(lambda order: mail(order))
+    job = app.handler(name="fulfil")(lambda order: charge(order)).submit(1, id="a")
+    site.run()
+    assert (status(job), site.done) == (("parked", "retries-exhausted"), ["charge"])
+    assert ADVICE in job.info().error
+
+
+def test_call_in_a_task_of_a_direct_call_is_refused(app: App) -> None:
+    @app.effect(once_per=lambda user: user)
+    async def mail(user: str) -> None: ...
+
+    @app.step(once_per=lambda user: user)
+    async def sign_up(user: str) -> None:
+        await asyncio.create_task(mail(user))
+
+    with pytest.raises(RuntimeError, match=ADVICE):
+        asyncio.run(sign_up("ann"))
+    assert list(app.journal.effects()) == []
