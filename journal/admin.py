@@ -257,7 +257,7 @@ class Admin:
         your explanation; both are stored.
 
         With `children=True`, the jobs that it submitted are cancelled too. With `force=True`, a handler that has
-        `on_cancel="raise"` is stopped without its cleanup. To act only if the job is unchanged since you read it, pass
+        `cleanup=` is stopped without its cleanup. To act only if the job is unchanged since you read it, pass
         its `JobInfo.position` as `expected_position`.
         """
         find = _finder(handler, id, expected_position)

@@ -353,7 +353,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         divergence: Why the job is parked as `diverged`.
         is_expired: Whether retention has deleted the job. This record then only keeps the operation from being a new job.
         not_before: The end of the submission's delay, or 0. Unlike `due_at`, it is kept while the job is parked.
-        cleans_up: Whether the handler that last claimed the job has `on_cancel="raise"`.
+        cleans_up: Whether the handler that last claimed the job has `cleanup=`.
         cancellation: Set once such a job has been asked to clean up.
         forces_children: Whether `cancels_children` stops the descendants without letting them clean up.
     """

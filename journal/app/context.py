@@ -24,7 +24,6 @@ from journal._store import digest
 from journal._support.marks import mark_escaped, mark_misuse
 from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
-from journal.app.cleanups import Cleanup
 from journal.app.discards import current_branch
 from journal.app.session import Session, SessionOpener
 from journal.app.signatures import mark_async
@@ -158,7 +157,7 @@ class JobScope(msgspec.Struct):
             is_async=is_async,
             can_block=is_async or task is None,
             started_at=self.session.ctx.monotonic(),
-            is_cleaning_up=self.all_tasks.is_cleaning_up(task),
+            follows_cancelled=self.all_tasks.follows_cancelled(task, is_main=is_main),
             timeouts=enclosing_timeouts(),
         )
 
@@ -184,6 +183,7 @@ class JobScope(msgspec.Struct):
         if isinstance(result, Suspended):
             raise self._suspension()
         if isinstance(result, Cancelled):
+            self.all_tasks.note_cancelled(current_task())
             raise result
         return result
 
@@ -228,8 +228,6 @@ def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:
 def enter_job(scope: JobScope) -> None:
     """Make the current task or thread that of a handler. The worker gives each execution its own context."""
     scope.main = current_task() or threading.get_ident()
-    if scope.execution.job.cancellation is not None:
-        scope.all_tasks.cleanup = Cleanup()
     _current.set(scope)
     start_hiding()
 

@@ -16,12 +16,13 @@ from journal._core.jobs.running.execution import Execution
 class Branch:
     """A task or thread that an async handler has started. Its result stands for its last call, and for later branches.
 
-    The handler's code in the branch has seen the outcomes of the earlier calls. `is_cleaning_up` is whether the branch
-    was started while the handler was cleaning up. `is_asked_to_stop` is whether its running task got a `cancel`.
+    The handler's code in the branch has seen the outcomes of the earlier calls. `follows_cancelled` is whether
+    `Cancelled` may have reached the branch. `is_asked_to_stop` is whether its running task got a `cancel`.
     """
 
-    def __init__(self, parent: Branch | None, *, is_cleaning_up: bool) -> None:
-        self.is_cleaning_up = is_cleaning_up
+    def __init__(self, parent: Branch | None, *, follows_cancelled: bool) -> None:
+        self.follows_cancelled = follows_cancelled
+        self.parent = parent
         self.is_asked_to_stop = False
         self._last: tuple[Execution, OpenCall] | None = None
         self._children: list[Branch] = []

@@ -117,7 +117,7 @@ class Session:
     def prepare(self) -> None:
         """Take over the registry's declarations, and save those that the journal lacks."""
         registry, app, version = self.registry, self.app, self.registry.version
-        registry.check_types()
+        registry.check_references()
         default = self.handle.hooks.schema
         handlers = {name: handler.spec(self.ctx, default) for name, handler in registry.handlers.copy().items()}
         if self.version < 0:
@@ -254,7 +254,7 @@ class SessionOpener:
                 broken.close()
             else:
                 broken.close_after_failure()
-        self.registry.check_types()
+        self.registry.check_references()
         session = Session(self._open_journal(), self.registry, self.workers)
         if broken and broken.has_failed:
             session.executing_by_owner |= broken.executing_by_owner

@@ -192,7 +192,7 @@ def cancel(
 ) -> None:
     """Cancel one job or many, so that they start no further effect.
 
-    A handler with `on_cancel="raise"` first cleans up. With `--all`, this asks for confirmation on a terminal. Exits
+    A handler with `cleanup=` first cleans up. With `--all`, this asks for confirmation on a terminal. Exits
     with 1 if the job has finished or is cleaning up already, or if some jobs were skipped for that or another change.
     """
     _check_target(job_id, every, dry_run, status, prefix, labels, error, group, parent)

@@ -263,7 +263,7 @@ def test_result_of_the_wrong_type_can_be_corrected(tmp_path: Path, arguments: li
 
 
 def test_cancel_lets_a_job_clean_up_unless_it_is_forced(mailer: Mailer, command: Command) -> None:
-    @mailer.app.handler(on_cancel="raise")
+    @mailer.app.handler(cleanup=[])
     def pay(_: int) -> None:
         mailer.app.wait_for("approval")
 

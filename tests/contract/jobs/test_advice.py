@@ -787,7 +787,7 @@ def test_replay_misses_the_call_that_was_cancelled(service: Service) -> None:
     def release(wait: str) -> None:
         app, mail = service.release(), service.mail()
 
-        @app.handler(on_cancel="raise")
+        @app.handler(cleanup=[mail])
         def work(_: int) -> None:
             try:
                 app.wait_for(wait)

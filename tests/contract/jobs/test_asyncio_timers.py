@@ -508,7 +508,7 @@ def test_sleeping_task_does_not_park_a_job_that_fails_or_is_cancelled(site: Site
         if ending == "cancelled":
             await asyncio.to_thread(job.cancel)
 
-    @app.handler(permanent=ValueError, on_cancel="raise")
+    @app.handler(permanent=ValueError, cleanup=[])
     async def fulfil(order: int) -> None:
         tasks.append(asyncio.create_task(heartbeat()))
         await validate()

@@ -150,7 +150,7 @@ def test_job_that_cleans_up_starts_none_that_is_cancelled_with_it(
 ) -> None:
     mail, undo = site.effect("mail"), site.effect("undo")
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=["undo"])
     def book(_: None) -> None:
         try:
             app.wait_for("approval")
@@ -242,7 +242,7 @@ def test_descendant_does_not_start_if_the_writes_of_a_round_are_applied_in_anoth
 ) -> None:
     """That happens if PostgreSQL makes the worker decide again, or if the main thread leads the commit."""
 
-    @app.handler(limit=[app.limit("mails", concurrency=2)] if has_limit else [], on_cancel="raise")
+    @app.handler(limit=[app.limit("mails", concurrency=2)] if has_limit else [], cleanup=[])
     def work(number: int) -> None:
         site.done.append(number)
 

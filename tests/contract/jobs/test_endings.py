@@ -3,16 +3,12 @@
 import asyncio
 import contextlib
 import contextvars
-import importlib
-import inspect
-import runpy
 import subprocess
 import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -25,10 +21,11 @@ from tests.support.apps import Crash, status
 from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "asked"}
+UNDO = ["undo", "undo_async"]
 
 
 class Shop:
-    """An app with the effect `do`. `before` has functions to call once when an action is about to be done."""
+    """An app with the effects `do` and `undo`. `before` has functions to call once before an action."""
 
     def __init__(self, path: Any) -> None:
         self.done: list[str] = []
@@ -42,30 +39,31 @@ class Shop:
         self.app.close()
         self.app = App(self.path, clock=self.clock, **options)
 
-        @self.app.effect(permanent=KeyError)
         def do(action: str) -> None:
             self.before.pop(action, lambda: None)()
             self.done.append(action)
 
-        @self.app.effect(permanent=KeyError)
         async def do_async(action: str) -> None:
             self.before.pop(action, lambda: None)()
             self.done.append(action)
 
-        self.do, self.do_async = do, do_async
+        self.do = self.app.effect(name="do", permanent=KeyError)(do)
+        self.do_async = self.app.effect(name="do_async", permanent=KeyError)(do_async)
+        self.undo = self.app.effect(name="undo", permanent=KeyError)(do)
+        self.undo_async = self.app.effect(name="undo_async", permanent=KeyError)(do_async)
         return self.app
 
     def declare_pay(self, **options: Any) -> Any:
-        @self.app.handler(on_cancel="raise", **options)
+        @self.app.handler(cleanup=UNDO, **options)
         def pay(_: int) -> None:
             self.do("reserve")
             try:
                 self.app.wait_for("approval")
                 self.do("transfer")
             except Cancelled:
-                self.do("release")
+                self.undo("release")
                 self.app.sleep("cool off", 60)
-                self.do("notify")
+                self.undo("notify")
                 raise
 
         return pay
@@ -295,20 +293,20 @@ def test_job_that_is_cancelled_in_its_last_call_completes(shop: Shop) -> None:
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is_async: bool) -> None:
-    @shop.app.handler(on_cancel="raise", permanent=EffectFailedError)
+    @shop.app.handler(cleanup=UNDO, permanent=EffectFailedError)
     def trip(_: int) -> None:
         try:
             shop.do("car")
         except (EffectFailedError, Cancelled):
-            shop.do("undo hotel")
-            shop.do("undo flight")
-            shop.do("undo guide")
+            shop.undo("undo hotel")
+            shop.undo("undo flight")
+            shop.undo("undo guide")
             raise
 
     async def undo(part: str) -> None:
-        await shop.do_async(f"undo {part}")
+        await shop.undo_async(f"undo {part}")
 
-    @shop.app.handler(on_cancel="raise", permanent=EffectFailedError)
+    @shop.app.handler(cleanup=UNDO, permanent=EffectFailedError)
     async def trip_async(_: int) -> None:
         try:
             await shop.do_async("car")
@@ -316,7 +314,7 @@ def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is
             await undo("hotel")
             async with asyncio.TaskGroup() as group:
                 group.create_task(undo("flight"))
-            await asyncio.to_thread(shop.do, "undo guide")
+            await asyncio.to_thread(shop.undo, "undo guide")
             raise
 
     job = (trip_async if is_async else trip).submit(0, id="1")
@@ -326,158 +324,230 @@ def test_cancellation_does_not_interrupt_the_undoing_of_a_failure(shop: Shop, is
     assert (job.info().status, shop.done) == ("failed", ["undo hotel", "undo flight", "undo guide"])
 
 
-def test_job_is_cancelled_although_its_worker_runs_in_an_except_block(path: Any) -> None:
-    booked = []
-    with contextlib.closing(App(path, concurrency=1)) as app:
-
-        @app.effect
-        def book(part: str) -> None:
-            booked.append(part)
-            job.cancel()
-
-        @app.handler(on_cancel="raise")
-        def trip(_: int) -> None:
-            book("hotel")
-            book("car")
-
-        job = trip.submit(0, id="1")
-        with contextlib.suppress(ConnectionError):
-            try:
-                raise ConnectionError
-            finally:
-                app.recover()
-
-        assert (job.info().status, booked) == ("cancelled", ["hotel"])
-
-
-def with_finally(do: Any) -> None:
-    try:
-        do("reserve")
-        do("work")
-    finally:
-        do("release")
-
-
-def with_helper(do: Any) -> None:
-    def release() -> None:
-        do("release")
-
-    do("reserve")
-    try:
-        return do("work")
-    finally:
-        release()
-
-
-def with_generator(do: Any) -> None:
-    @contextlib.contextmanager
-    def reserved() -> Iterator[None]:
-        do("reserve")
-        try:
-            yield
-        finally:
-            do("release")
-
-    with reserved():
-        do("work")
-
-
-def with_exit_stack(do: Any) -> None:
-    with contextlib.ExitStack() as stack:
-        do("reserve")
-        stack.callback(do, "release")
-        do("work")
-
-
-async def with_async_exit_stack(do: Any) -> None:
-    async with contextlib.AsyncExitStack() as stack:
-        await do("reserve")
-        stack.push_async_callback(do, "release")
-        await do("work")
-
-
-async def with_task(do: Any) -> None:
-    try:
-        await do("reserve")
-        await do("work")
-    finally:
-        await asyncio.gather(do("release"))
-
-
-@pytest.mark.parametrize(
-    "borrow", [with_finally, with_helper, with_generator, with_exit_stack, with_async_exit_stack, with_task]
-)
-def test_cancellation_does_not_skip_a_cleanup_that_starts_without_an_exception(shop: Shop, borrow: Any) -> None:
+def test_cancellation_does_not_skip_a_cleanup_that_starts_without_an_exception(shop: Shop) -> None:
+    @shop.app.handler(cleanup=[shop.undo])
     def trip(_: int) -> None:
-        borrow(shop.do)
+        try:
+            shop.do("work")
+        finally:
+            shop.undo("release")
         shop.do("go on")
 
-    async def trip_async(_: int) -> None:
-        await borrow(shop.do_async)
-        await shop.do_async("go on")
-
-    handler: Any = trip_async if inspect.iscoroutinefunction(borrow) else trip
-    job = shop.app.handler(on_cancel="raise")(handler).submit(0, id="1")
+    job = trip.submit(0, id="1")
     shop.before = {"work": job.cancel, "release": raising(NotPerformed())}
     shop.run()
 
-    assert (job.info().status, shop.done) == ("cancelled", ["reserve", "work", "release"])
+    assert (job.info().status, shop.done) == ("cancelled", ["work", "release"])
 
 
-def test_cleanup_runs_after_a_deployment_has_replaced_the_source(shop: Shop, tmp_path: Path) -> None:
-    source = tmp_path / "trips.py"
-    source.write_text("def trip(_: int):\n    try: do('work')\n    finally: do('release')\n")
-    module = runpy.run_path(str(source), {"do": shop.do})
-    job = shop.app.handler(on_cancel="raise")(module["trip"]).submit(0, id="1")
-    source.write_text("def trip(_: int): ...\n")
-    shop.before["work"] = job.cancel
+@pytest.mark.parametrize("has_second_card", [False, True])
+def test_cancellation_during_a_declined_charge_allows_only_the_undo(shop: Shop, has_second_card: bool) -> None:
+    @shop.app.handler(cleanup=[shop.undo])
+    def order(_: int) -> None:
+        shop.do("reserve")
+        is_paid = False
+        with contextlib.suppress(EffectFailedError, Cancelled):
+            try:
+                shop.do("first card")
+            except EffectFailedError:
+                if not has_second_card:
+                    raise
+                shop.do("second card")
+            is_paid = True
+        if not is_paid:
+            shop.undo("release")
+
+    def cancel_and_decline() -> None:
+        job.cancel()
+        raise KeyError("declined")
+
+    job = order.submit(0, id="1")
+    shop.before["first card"] = cancel_and_decline
     shop.run()
 
-    assert shop.done == ["work", "release"]
+    assert (job.info().status, shop.done) == ("cancelled" if has_second_card else "completed", ["reserve", "release"])
 
 
-def test_cleanup_of_a_helper_runs_after_a_deployment_has_replaced_its_module(
-    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    source = tmp_path / f"rentals_{uuid.uuid4().hex}.py"
-    source.write_text("def borrow(do):\n    try: do('work')\n    finally: do('release')\n")
-    monkeypatch.syspath_prepend(tmp_path)
-    rentals = importlib.import_module(source.stem)
+@pytest.mark.slow
+@pytest.mark.parametrize("in_task", [False, True])
+def test_charge_after_a_swallowed_cancellation_parks_the_job_until_it_is_raised(shop: Shop, in_task: bool) -> None:
+    def deploy(*, swallows: bool) -> Any:
+        app = shop.deploy()
 
-    @shop.app.handler(on_cancel="raise")
+        @app.handler(cleanup=[shop.undo_async])
+        async def order(_: int) -> None:
+            try:
+                waits = app.wait_for_async("stock"), app.wait_for_async("address")
+                await asyncio.gather(*waits, return_exceptions=swallows)
+                charge = shop.do_async("charge")
+                await (asyncio.create_task(charge) if in_task else charge)
+            except Cancelled:
+                await shop.undo_async("release")
+                raise
+
+        return order
+
+    job = deploy(swallows=True).submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+    assert (status(job), shop.done) == (("parked", "code-changed"), [])
+
+    job = deploy(swallows=False).job("1")
+    shop.run()
+    assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+def test_missing_entry_parks_the_job_until_it_is_deployed(shop: Shop, in_thread: bool) -> None:
+    def deploy(cleanup: list[str]) -> Any:
+        app = shop.deploy()
+
+        @app.handler(cleanup=cleanup)
+        def order(_: int) -> None:
+            with contextlib.suppress(Cancelled):
+                app.wait_for("payment")
+            if in_thread:
+                with ThreadPoolExecutor() as pool:
+                    pool.submit(contextvars.copy_context().run, shop.undo, "release").result()
+            else:
+                shop.undo("release")
+
+        return order
+
+    job = deploy([]).submit(0, id="1")
+    shop.run()
+    job.cancel()
+    shop.run()
+    assert (status(job), shop.done) == (("parked", "code-changed"), [])
+    assert "effect 'undo' after Cancelled" in job.info().error
+
+    job = deploy(["undo"]).job("1")
+    shop.run()
+    assert (status(job), shop.done) == (("cancelled", ""), ["release"])
+
+
+@pytest.mark.parametrize("place", ["parent", "sibling"])
+def test_missing_entry_parks_the_job_if_a_task_group_passes_the_cancellation_on(shop: Shop, place: str) -> None:
+    async def hold_seat() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if place == "sibling":
+                await shop.undo_async("release")
+
+    async def book() -> None:
+        with contextlib.suppress(BaseExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(hold_seat())
+                group.create_task(shop.do_async("charge"))
+        if place == "parent":
+            await shop.undo_async("release")
+
+    @shop.app.handler(cleanup=[])
+    async def order(_: int) -> None:
+        await shop.do_async("reserve")
+        await asyncio.create_task(book())
+
+    job = order.submit(0, id="1")
+    shop.before["reserve"] = job.cancel
+    shop.run()
+
+    assert (status(job), shop.done) == (("parked", "code-changed"), ["reserve"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_async", [False, True])
+def test_branch_that_was_between_calls_gets_cancelled_itself(shop: Shop, is_async: bool) -> None:
+    def book(part: str) -> None:
+        try:
+            shop.do(part)
+        finally:
+            shop.undo(f"release {part}")
+
+    @shop.app.handler(cleanup=UNDO)
     def trip(_: int) -> None:
-        rentals.borrow(shop.do)
+        shop.do("reserve")
+        with ThreadPoolExecutor(1) as pool:
+            for part in ("car", "hotel"):
+                pool.submit(contextvars.copy_context().run, book, part)
+        shop.app.sleep("replay", 60)
 
-    job = trip.submit(0, id="1")
-    source.write_text("def borrow(do): ...\n")
-    shop.before["work"] = job.cancel
+    async def book_async(part: str, turn: asyncio.Lock) -> None:
+        async with turn:
+            try:
+                await shop.do_async(part)
+            finally:
+                await shop.undo_async(f"release {part}")
+
+    @shop.app.handler(cleanup=UNDO)
+    async def trip_async(_: int) -> None:
+        await shop.do_async("reserve")
+        turn = asyncio.Lock()
+        await asyncio.gather(book_async("car", turn), book_async("hotel", turn), return_exceptions=True)
+        await shop.app.sleep_async("replay", 60)
+
+    job = (trip_async if is_async else trip).submit(0, id="1")
+    shop.before["reserve"] = job.cancel
     shop.run()
 
-    assert shop.done == ["work", "release"]
+    assert (status(job), shop.done) == (("cancelled", ""), ["reserve", "release car", "release hotel"])
 
 
-def test_handler_that_cleans_up_is_refused_without_its_source_file(shop: Shop, tmp_path: Path) -> None:
-    source = tmp_path / "trips.py"
-    source.write_text("def trip(_: int): ...\n")
-    module = runpy.run_path(str(source))
-    source.unlink()
+def test_cleanup_can_use_a_listed_step_and_the_jobs_of_a_listed_handler(shop: Shop) -> None:
+    app = shop.app
 
-    with pytest.raises(ValueError, match="needs the source file"):
-        shop.app.handler(on_cancel="raise")(module["trip"])
+    @app.step(name="amount")
+    def read_amount() -> int:
+        return 5
 
+    @app.handler("money/out")
+    def refund(_: int) -> None:
+        app.wait_for("go")
 
-def test_finally_block_without_source_counts_as_ordinary_code(shop: Shop) -> None:
-    borrow = compile("try: do('work')\nfinally: do('release')", "<generated>", "exec")
+    @app.handler(cleanup=[read_amount, refund])
+    def order(_: int) -> None:
+        try:
+            app.wait_for("payment")
+        except Cancelled:
+            child = refund.submit(read_amount(), id="1")
+            child.deliver("note")
+            child.retry()
+            child.cancel("not needed")
+            raise
 
-    @shop.app.handler(on_cancel="raise")
-    def trip(_: int) -> None:
-        exec(borrow, {"do": shop.do})
-
-    job = trip.submit(0, id="1")
-    shop.before["work"] = job.cancel
+    job = order.submit(0, id="1")
+    shop.run()
+    job.cancel()
     shop.run()
 
-    assert (job.info().status, shop.done) == ("cancelled", ["work"])
+    assert (status(job), status(refund.job("1"))) == (("cancelled", ""), ("cancelled", "not needed"))
+
+
+@pytest.mark.parametrize(
+    "options,message",
+    [
+        ({"on_cancel": "raise"}, "replaced by cleanup="),
+        ({"cleanup": "undo"}, "cleanup must be a list"),
+        ({"cleanup": [print]}, "instead of an ordinary function"),
+    ],
+)
+def test_invalid_cleanup_option_is_refused(options: Any, message: str) -> None:
+    app = App(":memory:")
+
+    with pytest.raises(TypeError, match=message):
+        app.handler(**options)
+    with pytest.raises(TypeError, match=message):
+        app.schedule(60, **options)
+
+
+def test_unknown_name_in_cleanup_is_refused_before_a_job_is_stored(shop: Shop) -> None:
+    @shop.app.handler(cleanup=["unod"])
+    def order(_: int) -> None:
+        pass
+
+    with pytest.raises(ValueError, match="cleanup of handler 'order' lists 'unod'"):
+        order.submit(0, id="1")
 
 
 def test_effect_that_waits_for_a_retry_is_not_tried_again(shop: Shop) -> None:
@@ -546,15 +616,15 @@ def test_bulk_cancellation_cleans_up_before_the_next_job_of_the_group_starts(sho
 def test_cleanup_continues_after_an_exception_or_a_crash(shop: Shop, error: BaseException) -> None:
     app, faults = shop.app, [error]
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=UNDO)
     def pay(_: int) -> None:
         try:
             app.sleep("trial", 60)
         except Cancelled as cancelled:
-            shop.do(f"release: {cancelled}")
+            shop.undo(f"release: {cancelled}")
             if faults:
                 raise faults.pop() from None
-            shop.do("notify")
+            shop.undo("notify")
             raise
         shop.do("charge")
 
@@ -571,7 +641,7 @@ def test_cleanup_continues_after_an_exception_or_a_crash(shop: Shop, error: Base
 
 @pytest.mark.parametrize("options,end", [({}, "parked"), ({"permanent": ValueError}, "failed")])
 def test_cleanup_that_keeps_raising_does_not_count_as_done(shop: Shop, options: Any, end: str) -> None:
-    @shop.app.handler(on_cancel="raise", retry=Retry(attempts=2), **options)
+    @shop.app.handler(cleanup=UNDO, retry=Retry(attempts=2), **options)
     def pay(_: int) -> None:
         try:
             shop.app.wait_for("approval")
@@ -586,23 +656,6 @@ def test_cleanup_that_keeps_raising_does_not_count_as_done(shop: Shop, options: 
     assert job.info().status == end
 
 
-def test_handler_that_swallows_cancelled_goes_on_and_ends_as_cancelled(shop: Shop) -> None:
-    @shop.app.handler(on_cancel="raise")
-    def remind(_: int) -> str:
-        for day in range(3):
-            with contextlib.suppress(Cancelled):
-                shop.app.sleep("day", 60)
-                shop.do(f"day {day}")
-        return "done"
-
-    job = remind.submit(0, id="1")
-    fast_forward(shop.app, shop.clock, until=90)
-    job.cancel()
-    shop.run()
-
-    assert (status(job), shop.done) == (("cancelled", ""), ["day 0", "day 2"])
-
-
 @pytest.mark.parametrize("wait", ["result", "wait_all", "wait_any"])
 def test_children_clean_up_and_jobs_of_the_cleanup_are_spared(shop: Shop, wait: str) -> None:
     app, pay = shop.app, shop.declare_pay()
@@ -612,7 +665,7 @@ def test_children_clean_up_and_jobs_of_the_cleanup_are_spared(shop: Shop, wait: 
         app.wait_for("go")
         shop.do("refund")
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=[refund])
     def order(_: int) -> None:
         child = pay.submit(0, id="1")
         try:
@@ -638,7 +691,7 @@ def test_children_clean_up_and_jobs_of_the_cleanup_are_spared(shop: Shop, wait: 
 def test_force_with_children_stops_their_cleanups(shop: Shop) -> None:
     pay = shop.declare_pay()
 
-    @shop.app.handler(on_cancel="raise")
+    @shop.app.handler(cleanup=UNDO)
     def order(_: int) -> None:
         pay.submit(0, id="1").result()
 
@@ -653,7 +706,7 @@ def test_force_with_children_stops_their_cleanups(shop: Shop) -> None:
 def test_task_group_undoes_what_its_tasks_have_done_also_in_a_replay(shop: Shop) -> None:
     app = shop.app
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=UNDO)
     async def trip(_: int) -> None:
         booked = []
 
@@ -669,7 +722,7 @@ def test_task_group_undoes_what_its_tasks_have_done_also_in_a_replay(shop: Shop)
                 group.create_task(book("hotel", "car", "guide"))
         except* Cancelled:
             for part in booked:
-                await shop.do_async(f"undo {part}")
+                await shop.undo_async(f"undo {part}")
                 await app.sleep_async("pause", 60)
             raise
 
@@ -685,14 +738,14 @@ def test_task_group_undoes_what_its_tasks_have_done_also_in_a_replay(shop: Shop)
 def test_handlers_own_wait_gets_cancelled_rather_than_a_background_task(shop: Shop) -> None:
     app = shop.app
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=UNDO)
     async def pay(_: int) -> None:
         reminder = asyncio.create_task(app.sleep_async("remind", 3600))
         try:
             await app.wait_for_async("approval")
         finally:
             reminder.cancel()
-            await shop.do_async("release")
+            await shop.undo_async("release")
 
     job = pay.submit(0, id="1")
     app.recover()
@@ -711,9 +764,9 @@ def test_thread_gets_cancelled_not_before_the_effect_of_another_is_certain(shop:
             is_waiting.set()
             app.wait_for("approval")
         finally:
-            shop.do("release")
+            shop.undo("release")
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=UNDO)
     def pay(_: int) -> None:
         with ThreadPoolExecutor() as pool:
             approval = pool.submit(contextvars.copy_context().run, approve)
@@ -752,9 +805,9 @@ def test_every_task_finishes_its_cleanup(shop: Shop, how: str, during: str) -> N
             await app.wait_for_async(part)
         finally:
             await app.sleep_async(f"cool off {part}", 60)
-            await shop.do_async(f"release {part}")
+            await shop.undo_async(f"release {part}")
 
-    @app.handler(on_cancel="raise")
+    @app.handler(cleanup=UNDO)
     async def trip(_: int) -> None:
         if how == "group":
             async with asyncio.TaskGroup() as group:
@@ -778,9 +831,9 @@ def test_every_waiting_thread_gets_cancelled(shop: Shop) -> None:
         try:
             shop.app.wait_for(part)
         finally:
-            shop.do(f"release {part}")
+            shop.undo(f"release {part}")
 
-    @shop.app.handler(on_cancel="raise")
+    @shop.app.handler(cleanup=UNDO)
     def trip(_: int) -> None:
         with ThreadPoolExecutor() as pool:
             for part in ("car", "hotel"):
@@ -796,14 +849,14 @@ def test_every_waiting_thread_gets_cancelled(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("during", ["work", "retry"])
-def test_refused_call_is_logged_and_the_cleanup_can_make_it(shop: Shop, during: str, caplog: Any) -> None:
-    @shop.app.handler(on_cancel="raise")
+def test_refused_call_is_logged(shop: Shop, during: str, caplog: Any) -> None:
+    @shop.app.handler(cleanup=UNDO)
     def edit(_: int) -> None:
         try:
             shop.do("work")
             shop.do("unlock")
         except Cancelled:
-            shop.do("unlock")
+            shop.undo("unlock")
             raise
 
     job = edit.submit(0, id="1")
@@ -838,7 +891,7 @@ def test_isolated_app_replays_a_job_before_it_ends(isolate_app: Any, end: str, i
     def release(token: str) -> None:
         pass
 
-    @app.handler(permanent=ValueError, on_cancel="raise")
+    @app.handler(permanent=ValueError, cleanup=[release])
     def pay(_: int) -> None:
         try:
             app.wait_for("refusal")

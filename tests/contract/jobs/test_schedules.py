@@ -198,7 +198,7 @@ def test_retried_jobs_of_a_schedule_without_overlap_take_turns(site: Site, app: 
 
 
 def test_job_that_is_started_by_hand_waits_for_a_cleanup(site: Site, app: App) -> None:
-    @app.schedule(HOUR, overlap=False, on_cancel="raise", limit=app.limit("reports", concurrency=5))
+    @app.schedule(HOUR, overlap=False, cleanup=[], limit=app.limit("reports", concurrency=5))
     def report(at: datetime) -> None:
         try:
             app.sleep("work", 600)

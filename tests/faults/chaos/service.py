@@ -260,6 +260,7 @@ class Service:
 
     def _declare_families(self) -> None:
         app, charge = self.app, self._charge
+        undo = self._effect("undo", has_lookup=True)
 
         @self._handler()
         def subscription(name: str) -> None:
@@ -267,7 +268,7 @@ class Service:
                 charge(f"{name}/{number}")
             app.wait_for("nothing")  # Only a cancellation ends the job.
 
-        @self._handler(on_cancel="raise")
+        @self._handler(cleanup=["undo"])
         def trip(name: str) -> None:
             booked: Receipts = {}
             try:
@@ -276,7 +277,7 @@ class Service:
                 app.wait_for("nothing")
             except Cancelled:
                 if booked:
-                    charge(f"{name}/undo")
+                    undo(f"{name}/undo")
                 raise
 
         @self._handler(permanent=JobCancelledError)

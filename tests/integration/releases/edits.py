@@ -39,5 +39,10 @@ EDITS: dict[str, list[Edit]] = {
             old="app.close()",
             new='answer.job("nested").retry(accept_changes=True)\n    fast_forward(app, clock)\n    app.close()',
         ),
+        # A handler lists its cleanup.
+        Edit("jobs.py", old='on_cancel="raise")  # trip', new="cleanup=[unbook])"),
+        Edit("jobs.py", old='on_cancel="raise")  # rental', new="cleanup=[unbook])"),
+        Edit("jobs.py", old='on_cancel="raise")  # cruise', new="cleanup=[unbook])"),
+        Edit("jobs.py", old='on_cancel="raise")  # tour', new="cleanup=[unbook_async])"),
     ],
 }

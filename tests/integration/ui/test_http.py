@@ -178,7 +178,7 @@ def test_invalid_option_is_rejected(name: str, value: object, error: type[Except
 
 
 def test_failed_job_shows_its_error_and_a_cleanup_can_be_stopped(app: App) -> None:
-    @app.handler(permanent=ValueError, on_cancel="raise")
+    @app.handler(permanent=ValueError, cleanup=[])
     def pay(iban: str) -> None:
         if not iban:
             raise ValueError("invalid IBAN")

@@ -22,7 +22,7 @@ def test_child_that_is_submitted_during_a_cancellation_is_cancelled(
         def insurance(_: int) -> None:
             app.wait_for("nothing")
 
-        @app.handler(on_cancel="raise")
+        @app.handler(cleanup=[])
         def trip(_: int) -> None:
             assert may_submit.wait(TIMEOUT_SECONDS)
             insurance.submit(1, id="1")

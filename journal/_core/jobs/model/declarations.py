@@ -55,7 +55,7 @@ class ScheduleSpec(msgspec.Struct, frozen=True):
 
 
 class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of a handler. `schema` decodes its operations."""
+    """The options of a handler. `schema` decodes its operations. `cleanup` has pairs of a kind and a name."""
 
     name: str
     stream: str
@@ -69,7 +69,7 @@ class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
     limits: tuple[LimitUse, ...] = ()
     on_diverged: Literal["park", "continue"] = "park"
     permanent: tuple[type[Exception], ...] = ()
-    on_cancel: Literal["stop", "raise"] = "stop"
+    cleanup: frozenset[tuple[str, str]] | None = None
     schedule: ScheduleSpec | None = None
 
     @property

@@ -435,7 +435,7 @@ class Queue:
         if write is None:
             is_isolated = keys.lane_kind(job) is LaneKind.ISOLATED
             fields.update(choice.job.fields, owner=self._app.ctx.store.owner, worker=self._app.process)
-            fields.update(cleans_up=choice.handler.on_cancel == "raise", debounced_at=0, debounced_after=0)
+            fields.update(cleans_up=choice.handler.cleanup is not None, debounced_at=0, debounced_after=0)
             claim = change(
                 choice.job.row, "claim", now, is_new=False, assignee=job.assignee, is_isolated=is_isolated, **fields
             )

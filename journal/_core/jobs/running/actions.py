@@ -107,7 +107,7 @@ class RecordedAction:
         execution, open_call, call = self._execution, self._open_call, self._call
         yield from self._check_value()
         yield from execution.reach(open_call, call)
-        yield from check_cancelled(execution, open_call, call)
+        yield from check_cancelled(execution, open_call, call, handler=self._target.handler)
         if execution.history.record_of(call) is None:
             yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
         open_call.is_protected = True

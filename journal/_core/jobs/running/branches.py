@@ -76,7 +76,7 @@ class OpenCall(Sleeper, kw_only=True):
         may_continue: Whether the thing that a blocked call waits for may have changed.
         is_protected: Whether the call may have acted, so that a cancellation has to wait for its outcome.
         is_cancelled: Whether the handler has cancelled the call.
-        is_cleaning_up: Whether the handler made the call in an `except` or `finally` block, or on leaving a `with`.
+        follows_cancelled: Whether `Cancelled` may have reached the calling task or thread before the call.
         timeouts: The timeouts around the call, from the outermost one.
         notes: The `JobRecorder.notes` at the moment of the call.
         is_hidden: Whether a cancelled `gather` or `to_thread` keeps the call's outcome from the handler.
@@ -93,7 +93,7 @@ class OpenCall(Sleeper, kw_only=True):
     may_continue: bool = False
     is_protected: bool = False
     is_cancelled: bool = False
-    is_cleaning_up: bool = False
+    follows_cancelled: bool = False
     timeouts: Sequence[Timeout] = ()
     notes: Sequence[object] = ()
     is_hidden: bool = False

@@ -1,4 +1,4 @@
-"""Chooses the call that raises `Cancelled` in a handler with `on_cancel="raise"`, and makes replays choose it again."""
+"""Chooses the call that raises `Cancelled` in a handler with `cleanup=`, and makes replays choose it again."""
 
 from __future__ import annotations
 
@@ -14,30 +14,39 @@ from journal._format.records import CallRecord
 from journal._store import digest
 
 
-def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord) -> Steps[None]:
-    """Raise `Cancelled` from a call that raised it before, or from the first new call of a job that has to clean up.
+def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord, *, handler: str = "") -> Steps[None]:
+    """Raise `Cancelled` from a call that raised it before, or from a new call of a job that has to clean up.
 
-    A call that has its outcome or may have happened never raises it. A recorded wait does so in `offer_cancellation`.
-    While the handler is cleaning up, only a wait raises it, because any other call may be undoing an effect.
+    A call that is listed in `cleanup`, has its outcome or may have happened does not raise it. A recorded wait does so
+    in `offer_cancellation`. If the caller may have had the exception already, an unlisted call parks the job instead.
+    `handler` is the name of the handler whose job the call submits or changes.
     """
     if execution.job.cancellation is None:
         return
-    history, may_be_cleanup = execution.history, execution.has_raised_cancelled
+    history, has_raised = execution.history, execution.has_raised_cancelled
     number = execution.count_use(("cleanup", call_id(call)))
     key = encode_key((call.kind, digest(call.key).hex(), number))
     cleanup = execution.new_call(open_call, "cleanup", key, call.name)
     if history.record_of(cleanup):
         open_call.is_protected = True
         yield from _raise_cancelled(execution, open_call, cleanup)
-    if may_be_cleanup:
+    if has_raised and call.kind == "wait":
         return
     known = history.record_of(call)
-    if history.cleanup and known is None:  # It was not made before the cancellation, which has to come first.
+    if history.cleanup and known is None and not has_raised:  # The recorded cancellation has to come first.
         yield from check_path(execution, open_call, f"start {describe_call(call)}", call)
     if call_id(call) in execution.replay.outcomes or (known and history.may_have_happened(known)):
         return
-    if open_call.is_cleaning_up and call.kind != "wait":
+    kind, name = ("handler", handler) if handler else (call.kind, call.name)
+    if (kind, name) in (execution.handler.cleanup or ()):
         return
+    if open_call.follows_cancelled and not open_call.is_cancelled:
+        error = RuntimeError(
+            f"the job uses {kind} {name!r} after Cancelled; if that is a cleanup, list it in cleanup= of handler "
+            f"{execution.handler.name!r}, and otherwise re-raise Cancelled before the call; "
+            "a cancellation stops no call of a listed function, so an undo needs a function of its own"
+        )
+        raise execution.park("code-changed", error)
     open_call.cleanup = cleanup
     if known is None or call.kind != "wait":
         yield from offer_cancellation(execution, open_call)

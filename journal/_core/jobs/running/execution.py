@@ -418,7 +418,7 @@ class Execution:
         if self.replay.waits_for_timer():
             return True
         waits = self.replay.blocked.copy()
-        if self.has_raised_cancelled and any(call.cleanup or call.is_cleaning_up for call in waits):
+        if self.has_raised_cancelled and any(call.cleanup or call.follows_cancelled for call in waits):
             return True  # A branch has to clean up.
         return self.replay.is_busy() or any(wait.reason in ("limit", "paused") for wait in waits.values())
 

@@ -218,7 +218,7 @@ class Submitter(msgspec.Struct, frozen=True):
         for op_id, (payload, _) in drafts.items():
             key = encode_key((stream, op_id))
             calls[op_id] = execution.new_call(open_call, "submit", key, stream, value_hash=store.digest(payload))
-            yield from check_cancelled(execution, open_call, calls[op_id])
+            yield from check_cancelled(execution, open_call, calls[op_id], handler=self.handler.name)
             # This precedes `reach`, which lets other branches submit.
             yield from self._check_value(execution, calls[op_id], op_id, drafts[op_id])
         replayed = set()

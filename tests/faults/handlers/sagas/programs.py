@@ -59,10 +59,31 @@ class _Generator:
             stages += self._stage(0, may_wait=True)
             if self._rng.random() < 0.05:
                 stages.append(f"raise_once({self._name('bug')!r})")
-        body = ["done = []", "try:", *_indent(stages), "except* (*FAILURES, Cancelled):"]
-        body += _indent([*self._compensation(), "raise"])
+        body = ["done, errors = [], []", *self._with_undo(stages)]
         source = "\n".join([f"{self._async}def handle():", *_indent(body)])
         return Saga(source, self._is_async, self._items, self._messages, self._may_fail)
+
+    def _with_undo(self, stages: Lines) -> Lines:
+        """Add the compensation in a random place. It must not run for a bug, after which the job is retried."""
+        attempt = ["try:", *_indent(stages), "except* (*FAILURES, Cancelled) as error:", "    errors.append(error)"]
+        undo = ["if errors:", *_indent(self._compensation())]
+        helper = [f"{self._async}def compensate():", *_indent(undo)]
+        if self._is_async:
+            in_task = "await asyncio.create_task(compensate())"
+            stack = ["async with contextlib.AsyncExitStack() as stack:", "    stack.push_async_callback(compensate)"]
+        else:
+            in_task = "in_threads(compensate)"
+            stack = ["with contextlib.ExitStack() as stack:", "    stack.callback(compensate)"]
+        raise_later = ["if errors:", "    raise errors[0]"]
+        places = {
+            "except": [*attempt, *_indent(undo), "    raise"],
+            "finally": [*attempt, "    raise", "finally:", *_indent(undo)],
+            "after the block": [*attempt, *undo, *raise_later],
+            "helper": [*helper, *attempt, f"    {self._await}compensate()", "    raise"],
+            "task": [*helper, *attempt, in_task, *raise_later],
+            "exit stack": [*helper, *stack, *_indent(attempt), *raise_later],
+        }
+        return self._rng.choice(list(places.values()))
 
     def _name(self, prefix: str) -> str:
         self._names += 1

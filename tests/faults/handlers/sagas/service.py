@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import time
 from collections.abc import Callable
@@ -51,11 +52,11 @@ class Service:
         for name in ("book", "book_async", "undo", "undo_async"):
             self._functions[name].reconcile(lambda job: provider.look_up(job))  # noqa: PLW0108 - named
 
-        @app.handler(retry=RETRY, on_cancel="raise", permanent=FAILURES)
+        @app.handler(retry=RETRY, cleanup=["undo", "undo_async"], permanent=FAILURES)
         def plain_saga(job: str) -> None:
             self._load(job)()
 
-        @app.handler(retry=RETRY, on_cancel="raise", permanent=FAILURES)
+        @app.handler(retry=RETRY, cleanup=["undo", "undo_async"], permanent=FAILURES)
         async def async_saga(job: str) -> None:
             await self._load(job)()
 
@@ -88,6 +89,7 @@ class Service:
             **{name: partial(function, job) for name, function in self._functions.items()},
             "app": self.app,
             "asyncio": asyncio,
+            "contextlib": contextlib,
             "Cancelled": Cancelled,
             "FAILURES": FAILURES,
             "in_threads": in_threads,
