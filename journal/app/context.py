@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import inspect
 import os
@@ -21,7 +20,7 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.requests import Steps, Suspended
 from journal._runtime.singleflight import current_scope
 from journal._store import digest
-from journal._support.marks import mark_escaped, mark_misuse
+from journal._support.marks import mark_misuse
 from journal._support.redaction import hiding, start_hiding
 from journal._support.variables import setting
 from journal.app.discards import current_branch
@@ -220,11 +219,6 @@ outer_call: Final[ContextVar[tuple[str, Key] | None]] = ContextVar("journal_oute
 """The kind and key of the effect or step whose function or lookup is running, in a job or outside one."""
 
 
-def inside(kind: str, key: Key) -> contextlib.AbstractContextManager[None]:
-    """Set `outer_call` for a block."""
-    return setting(outer_call, (kind, key))
-
-
 def enter_job(scope: JobScope) -> None:
     """Make the current task or thread that of a handler. The worker gives each execution its own context."""
     scope.main = current_task() or threading.get_ident()
@@ -310,13 +304,9 @@ def call(opener: SessionOpener, in_job: JobBuild[Any], direct: DirectBuild) -> A
     """Run an effect or step in this thread."""
     if scope := job_scope(opener):
         return scope.call(in_job)
-    try:
-        session = opener.get()
-        with hiding():
-            return session.run(direct(session))
-    except Exception as error:
-        mark_escaped(error)
-        raise
+    session = opener.get()
+    with hiding():
+        return session.run(direct(session))
 
 
 def call_async(
@@ -329,13 +319,9 @@ def call_async(
 
 
 async def _call_directly(opener: SessionOpener, direct: DirectBuild) -> Any:
-    try:
-        session = await opener.get_async()
-        with hiding():
-            return await session.runtime.driver().run_detached(direct(session))
-    except Exception as error:
-        mark_escaped(error)
-        raise
+    session = await opener.get_async()
+    with hiding():
+        return await session.runtime.driver().run_detached(direct(session))
 
 
 def track(scope: JobScope, name: str, coroutine: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:

@@ -150,14 +150,16 @@ class _SqlAlchemy:
         with contextlib.ExitStack() as stack:
             if not self._target.in_transaction():
                 stack.enter_context(self._target.begin())
-            self.check_not_autocommit()
+            self.check_is_atomic()
             # Even a new transaction needs the savepoint, because the sqlite3 module may not have begun it.
             stack.enter_context(self._target.begin_nested())
             yield
 
-    def check_not_autocommit(self) -> None:
+    def check_is_atomic(self) -> None:
         if self.vendor == "postgresql" and getattr(self._connection().connection.dbapi_connection, "autocommit", False):
             raise mark_misuse(ValueError("connection has the isolation level AUTOCOMMIT; use any other"))
+        if any(bind is not self._bind for bind in getattr(self._target, "binds", {}).values()):
+            raise mark_misuse(ValueError("the session has several databases in binds=; pass a session with only one"))
 
     def execute(self, statement: str, **parameters: object) -> Rows:
         result = self._connection().execute(sys.modules["sqlalchemy"].text(statement), parameters)
@@ -186,7 +188,7 @@ class _AsyncSqlAlchemy:
         async with contextlib.AsyncExitStack() as stack:
             if not self._target.in_transaction():
                 await stack.enter_async_context(self._target.begin())
-            await self._target.run_sync(lambda _: self._inner.check_not_autocommit())
+            await self._target.run_sync(lambda _: self._inner.check_is_atomic())
             await stack.enter_async_context(self._target.begin_nested())
             yield
 

@@ -63,6 +63,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
         connection: A psycopg, sqlite3, Django or SQLAlchemy connection to PostgreSQL or SQLite. No other thread or task
             may be using it.
         function: Makes the changes. It must neither commit nor roll back. If it raises, its changes are undone.
+            A change that a Django router or a SQLAlchemy session sends to another database is not protected.
         returns: The type of the result. By default, the result must be plain JSON.
 
     Raises:
@@ -72,6 +73,7 @@ def once(connection: Any, function: Callable[[], T], *, returns: Any = None) -> 
             confirmed. A row that is older by the whole period is ignored.
         TypeError: The connection is not supported, or the result does not fit `returns`.
         ValueError: The database is not supported, or a SQLAlchemy connection to PostgreSQL is set to `AUTOCOMMIT`.
+            From SQLAlchemy 2.1, also raised for a session whose `binds` has a second database.
     """
     with _checking_arguments():
         call = _Call("sql.once", returns)

@@ -77,7 +77,8 @@ def submit(
     cannot be lost. The journal must then be in that same database. If it is in another, set `"OUTBOX": False` in
     `settings.JOURNAL`.
 
-    With that setting, or without PostgreSQL, the job is submitted just after the commit. A crash in between loses it.
+    With that setting, or without PostgreSQL, the job is submitted just after the commit. A crash in between loses it,
+    and so does an exception from an earlier `on_commit` callback.
 
     Args:
         handler: The `@app.handler` function that the job runs.

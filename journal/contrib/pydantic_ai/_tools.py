@@ -78,7 +78,9 @@ async def run(params: Any, body: Callable[[], Awaitable[Any]], reported: str | N
                 raise NotPerformed(f"tool {params.name!r} was not called: {error}") from error
         stack.callback(_current.reset, _current.set(call := _Call(reported)))
         outcome = await body()
-    if toolset is not None and not call.has_started and outcome["kind"] not in _ANSWERS:
+    # A dynamic toolset validates the model's arguments inside the call.
+    has_invalid_arguments = toolset is None and outcome["kind"] == "validation_error"
+    if not call.has_started and not has_invalid_arguments and outcome["kind"] not in _ANSWERS:
         raise ToolOutcomeUnknownError(
             f"tool {params.name!r} failed outside Pydantic AI's call_tool method, so it may have acted; "
             "if you override that method, call it with super()"

@@ -149,7 +149,7 @@ JOB_BUGS: Final = {
     "pause is ignored": Bug(
         Permit,
         "taker",
-        lambda real, permit, now, _pauses: real(permit, now, {}),
+        lambda real, permit, now, **_: real(permit, now, obeys_pause=False),
         "paused",
         _FLOW | {"pauses": True, "call limits": True},
     ),

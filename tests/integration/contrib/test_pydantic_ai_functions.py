@@ -227,7 +227,10 @@ def test_tool_that_waits_in_another_function_is_uncertain(app: App) -> None:
 
 
 @pytest.mark.parametrize("error", [OSError, TimeoutError])
-def test_tool_that_is_reached_another_way_is_not_repeated(app: App, clock: ManualClock, error: type[Exception]) -> None:
+@pytest.mark.parametrize("is_dynamic", [False, True])
+def test_tool_that_is_reached_another_way_is_not_repeated(
+    app: App, clock: ManualClock, error: type[Exception], is_dynamic: bool
+) -> None:
     calls = []
 
     async def refund() -> None:
@@ -246,7 +249,13 @@ def test_tool_that_is_reached_another_way_is_not_repeated(app: App, clock: Manua
         async def call_tool(self, *args: Any) -> Any:
             return await FunctionToolset.call_tool.__wrapped__(self, *args)
 
-    job = submit(app, new_agent(app, toolsets=[Rerouted([refund], id="bank", timeout=60)]))
+    rerouted = Rerouted([refund], id="bank", timeout=60)
+
+    def choose(ctx: Any) -> Any:
+        return rerouted
+
+    toolset = DynamicToolset(choose, id="any") if is_dynamic else rerouted
+    job = submit(app, new_agent(app, toolsets=[toolset], repeatable=["choose"]))
     fast_forward(app, clock)
     assert (job.info().reason, calls) == ("uncertain", ["refund"])
 

@@ -397,6 +397,13 @@ def test_autocommit_engine_is_refused(pay_on: Callable[..., Any], on_postgres: D
         pay_on(connection, unused)
 
 
+def test_session_with_two_databases_is_refused(pay_on: Callable[..., Any], on_sqlite: Database) -> None:
+    archive = sqlalchemy.Table("archive", sqlalchemy.MetaData())
+    session = Session(on_sqlite.engine(), binds={archive: sqlalchemy.create_engine("sqlite://")})
+    with session, pytest.raises(ValueError, match="several databases"):
+        pay_on(session, unused)
+
+
 def test_autocommit_engine_for_sqlite_is_still_atomic(pay_on: Callable[..., Any], on_sqlite: Database) -> None:
     with on_sqlite.engine(isolation_level="AUTOCOMMIT").connect() as connection, pytest.raises(Boom):
         pay_on(connection, lambda: (connection.execute(text(ADD)), Stub(Boom())()))

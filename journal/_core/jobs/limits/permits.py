@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -72,6 +72,7 @@ class Permit:
         self._app = app
         self.spec = spec
         self._key = key
+        self._pause_key = keys.pause_key("effect", spec.name)
         self._arguments = arguments
         self._job, self._priority = b"", 0
         if claim is not None:
@@ -90,21 +91,17 @@ class Permit:
             self._counts = (keys.call_count_key(self.spec.name, self._key),)
         return self._counts
 
-    def pauses(self) -> list[bytes]:
-        """Return the keys of the pauses that keep an attempt of the effect from starting."""
-        return [keys.pause_key("effect", self.spec.name)]
-
     def guards(self) -> dict[bytes, int] | None:
         """Return the guards under which an effect may start without reading anything, if that is worth a try."""
         if self.spec.limits or self.was_delayed:
             return None
-        return dict.fromkeys([*self.pauses(), LIMITS + self.counts()[0]], 0)
+        return dict.fromkeys([self._pause_key, LIMITS + self.counts()[0]], 0)
 
-    def taker(self, now: int, pauses: Sequence[bytes]) -> Decision:
+    def taker(self, now: int, *, obeys_pause: bool = True) -> Decision:
         """Return the decision that takes the counts, or raises `Delayed`. Call `release` afterwards.
 
-        `now` is the call's place in line, unless it has one. `pauses` is empty for a step or lookup, and otherwise
-        comes from the method of that name. Call `confirm` after the commit.
+        `now` is the call's place in line, unless it has one. A step or lookup does not obey the pause of an effect.
+        Call `confirm` after the commit.
         """
         app, wanted = self._app, self.counts()
         self.since = self.since or now
@@ -112,10 +109,9 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader, cache: dict[Any, Any]) -> Write:
-            rows = get_all(reader, [*pauses, *(LIMITS + key for key in wanted)])
-            for key in pauses:
-                if rows.pop(key):
-                    raise Delayed
+            rows = get_all(reader, [self._pause_key, *(LIMITS + key for key in wanted)])
+            if rows.pop(self._pause_key) and obeys_pause:
+                raise Delayed
             counts = LimitStates.of(app, reader, cache)
             self._counted_at = counts.now
             counts.add(rows)
@@ -134,7 +130,7 @@ class Permit:
         """Apply `taker` to a step or a lookup, in a commit of its own, unless that would do nothing."""
         is_held = Read(lambda reader: any(reader.get([LIMITS + self.counts()[0]])), basis=set())
         if self.spec.limits or (yield is_held):
-            yield self.taker(self._app.ctx.now(), ())
+            yield self.taker(self._app.ctx.now(), obeys_pause=False)
             yield from self.confirm()
 
     def confirm(self) -> Steps[None]:

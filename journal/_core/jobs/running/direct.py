@@ -177,7 +177,7 @@ class BackgroundLookup(AppCall):
         if getattr(write.records[-1], "previous", 0) != self._resend_after:
             raise AttemptRefused
         yield from self.permit.release()
-        taker = self.permit.taker(write.records[-1].at, self.permit.pauses())
+        taker = self.permit.taker(write.records[-1].at)
         return (yield from self.recorder.record_all([], write, taker))
 
     def confirm_start(self) -> Steps[None]:

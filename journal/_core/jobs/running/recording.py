@@ -102,7 +102,7 @@ class Recorder:
             result = yield from self.record_all([update], combine([write, Write(guards)]))
             if isinstance(result, Receipt) or not result.failed(guards):
                 return result
-        return (yield from self.record_all([update], write, permit.taker(write.records[-1].at, permit.pauses())))
+        return (yield from self.record_all([update], write, permit.taker(write.records[-1].at)))
 
     def report(self, call: CallRecord, error: BaseException, *, is_lookup: bool = False) -> Steps[dict[str, str]]:
         """Log a failed attempt and pass it to the `on_error` hooks. Return the `CallRecord` fields that store it."""
