@@ -43,7 +43,8 @@ def check_cancelled(execution: Execution, open_call: OpenCall, call: CallRecord,
     if open_call.follows_cancelled and not open_call.is_cancelled:
         error = RuntimeError(
             f"the job uses {kind} {name!r} after Cancelled; if that is a cleanup, list it in cleanup= of handler "
-            f"{execution.handler.name!r}, and otherwise re-raise Cancelled before the call; "
+            f"{execution.handler.name!r}, and otherwise re-raise Cancelled before the call, also if "
+            "gather(return_exceptions=True) or asyncio.wait() has hidden it; "
             "a cancellation stops no call of a listed function, so an undo needs a function of its own"
         )
         raise execution.park("code-changed", error)
