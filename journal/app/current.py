@@ -1,11 +1,14 @@
-"""The `Journal` behind `App.journal`."""
+"""The objects behind `App.journal` and `App.journal_async`."""
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Callable
-from typing import Any
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, Self
 
+from journal.aio import AsyncJournal
 from journal.sync import Journal
 
 
@@ -16,7 +19,7 @@ class AppJournal(Journal):
     `path` and `journal_id` are those of the last handle, so that they can be read while the journal cannot be opened.
     """
 
-    last: Journal
+    last: Journal | None = None
 
     def __init__(self, current: Callable[[], Journal], close: Callable[[], None]) -> None:
         self._current = current
@@ -28,21 +31,51 @@ class AppJournal(Journal):
         return getattr(self._current(), name)
 
     def __repr__(self) -> str:
-        return repr(self.last)
+        return repr(self.last) if self.last else "<Journal (not opened yet)>"
 
     @property
     def path(self) -> str:
         """Where the journal is stored."""
-        return self.last.path
+        return (self.last or self._current()).path
 
     @property
     def journal_id(self) -> str:
         """The journal's random ID."""
-        return self.last.journal_id
+        return (self.last or self._current()).journal_id
 
     def close(self) -> None:
         """Close the app's handle in this process, if it has one."""
         self._close()
+
+
+class AsyncAppJournal(AsyncJournal):
+    """The async form of `AppJournal`. Its methods open the journal without blocking the event loop."""
+
+    def __init__(
+        self, blocking: AppJournal, current: Callable[[], Awaitable[AsyncJournal]], close: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._blocking = blocking
+        self._current = current
+        self._close = close
+
+    def __getattr__(self, name: str) -> Any:
+        return self._blocking.__getattr__(name)
+
+    def __repr__(self) -> str:
+        return repr(self._blocking).replace("Journal", "AsyncJournal", 1)
+
+    async def __aenter__(self) -> Self:
+        await self._current()
+        return self
+
+    @property
+    def sync(self) -> Journal:
+        """The same object as `App.journal`."""
+        return self._blocking
+
+    async def close(self) -> None:
+        """Close the app's handle in this process, if it has one."""
+        await self._close()
 
 
 def _forward(name: str) -> Callable[..., Any]:
@@ -55,6 +88,22 @@ def _forward(name: str) -> Callable[..., Any]:
     return method
 
 
+def _forward_async(name: str) -> Callable[..., Any]:
+    """Act like `_forward` for a method that is awaited, or that returns an async iterator."""
+    method = getattr(AsyncJournal, name)
+
+    async def call(self: AsyncAppJournal, /, *arguments: Any, **options: Any) -> Any:
+        return await method(await self._current(), *arguments, **options)
+
+    async def iterate(self: AsyncAppJournal, /, *arguments: Any, **options: Any) -> AsyncIterator[Any]:
+        async with contextlib.aclosing(method(await self._current(), *arguments, **options)) as items:
+            async for item in items:
+                yield item
+
+    return functools.wraps(method)(call if inspect.iscoroutinefunction(method) else iterate)
+
+
 for _name in vars(Journal).keys() - vars(AppJournal).keys():
     if not _name.startswith("_"):
         setattr(AppJournal, _name, _forward(_name))
+        setattr(AsyncAppJournal, _name, _forward_async(_name))

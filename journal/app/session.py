@@ -21,14 +21,15 @@ from journal._core.jobs.queue import intake, schedules
 from journal._core.removal.forgetting import Forgetting
 from journal._core.requests import Steps
 from journal._format.records import JobRecord, OutboxRow
-from journal._runtime.async_driver import AsyncRuntime, running_loop
+from journal._runtime.async_driver import running_loop
 from journal._runtime.logs import EventLog
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.threads import BoundedPool, DaemonExecutor, ThreadPool, call_on_loop
 from journal._store import CLOSED, Decision, Row
 from journal._support.marks import is_reported
 from journal._support.redaction import error_text
-from journal.app.current import AppJournal
+from journal.aio import AsyncJournal
+from journal.app.current import AppJournal, AsyncAppJournal
 from journal.app.registry import Registry
 from journal.app.results import Waiters
 from journal.sync import Journal
@@ -95,7 +96,8 @@ class Session:
             on_change=self.note_change,
         )
         self.handle.repairs.append(Decision(partial(permits.free_slots_of_ended_calls, self.app)))
-        self.runtime = AsyncRuntime(self.handle)
+        self.journal_async = AsyncJournal(self.handle)
+        self.runtime = self.journal_async._runtime  # noqa: SLF001 - so that events and jobs share their commits
         self.registry = registry
         self.version = -1
         self.schedule_starts: dict[str, int] = {}
@@ -209,6 +211,7 @@ class SessionOpener:
         self.registry = registry
         self.new_log = new_log
         self.journal = AppJournal(lambda: self.get().journal, self._close_journal)
+        self.journal_async = AsyncAppJournal(self.journal, self._get_journal_async, self._close_journal_async)
         self._open_journal = open_journal
         # By process ID, because a forked child can use neither the session nor a lock that was held during the fork.
         self._sessions: dict[int, Session] = {}
@@ -278,6 +281,13 @@ class SessionOpener:
     def _close_journal(self) -> None:
         if session := self.current():
             session.journal.close()
+
+    async def _get_journal_async(self) -> AsyncJournal:
+        return (await self.get_async()).journal_async
+
+    async def _close_journal_async(self) -> None:
+        if session := self.current():
+            await session.journal_async.close()
 
     def close(self) -> None:
         """Stop this process's workers, and close its session if there is one."""
