@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 import msgspec
 
 from journal._codec import types as codec_types
+from journal._codec.class_names import CLASS_FIELD_JSON, check_class_name, check_class_names
 from journal._codec.comparison import are_identical, is_preserved
 from journal._codec.encoding import EncodeHook, Encoder, encode_json
 from journal._codec.errors import Path, TypeMismatchError, format_path
@@ -68,7 +69,7 @@ class ConverterBuilder:
                 return self._union(codec_types.union_members(annotation))
             if codec_types.is_pydantic(cls):
                 validate = codec_types.pydantic_adapter(codec_types.unwrap(annotation)).validate_json
-                return lambda data, _: validate(encode_json(_without_class(data)), by_alias=True, by_name=True)
+                return _delegate(lambda json: validate(json, by_alias=True, by_name=True), hides_class=True)
             if cls in _CONTAINERS:
                 return self._container(annotation)
             if (hints := codec_types.field_types(annotation)) is not None:
@@ -78,8 +79,7 @@ class ConverterBuilder:
             if self._dec_hook is None:
                 msgspec.json.Decoder(annotation)  # raises a more precise error for an invalid enum or constraint
                 raise TypeError(f"{cls.__name__} has no JSON form; pass enc_hook= and dec_hook= to App() or open()")
-        decode = msgspec.json.Decoder(annotation, dec_hook=self._dec_hook).decode
-        return lambda data, _: decode(encode_json(data))
+        return _delegate(msgspec.json.Decoder(annotation, dec_hook=self._dec_hook).decode, hides_class=False)
 
     def _container(self, annotation: Any) -> Convert:
         cls, arguments = _CONTAINERS[codec_types.class_of(annotation)], get_args(codec_types.unwrap(annotation))
@@ -127,6 +127,7 @@ class ConverterBuilder:
             for field, value in values:
                 if field.argument is None:
                     object.__setattr__(model, field.name, value)  # the class may be frozen
+            check_class_name(data, model, path)
             return model
 
         return convert
@@ -168,6 +169,20 @@ class ConverterBuilder:
             names = " and ".join(type(match).__name__ for match in matches)
             raise TypeMismatchError(f"value at {format_path(path)} is ambiguous: it matches {names}")
         return matches[0]
+
+
+def _delegate(decode: Callable[[bytes], Any], *, hides_class: bool) -> Convert:
+    """Convert with a decoder of msgspec or pydantic. With `hides_class`, it does not get the outermost class name."""
+
+    def convert(data: Any, path: Path) -> Any:
+        shown = _without_class(data) if hides_class else data
+        json = encode_json(shown)
+        decoded = decode(json)
+        if shown is not data or CLASS_FIELD_JSON in json:
+            check_class_names(data, decoded, path)
+        return decoded
+
+    return convert
 
 
 def _classes_to_name(members: list[Any]) -> list[type]:

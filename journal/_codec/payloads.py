@@ -19,6 +19,7 @@ from msgspec.structs import astuple
 
 from journal._codec import types as codec_types
 from journal._codec.canonical import canonical_form, plain_form
+from journal._codec.class_names import CLASS_FIELD_JSON, check_class_names
 from journal._codec.comparison import are_identical, check_preserved
 from journal._codec.decoding import ConverterBuilder, DecodeHook, mismatch
 from journal._codec.depth import check_json_depth, is_shallow
@@ -142,6 +143,9 @@ class TypeCodec:
             isinstance(part, _MARSHAL_TYPES) or getattr(part, "cls", None) in self._field_getters
             for part in parts or ()
         )
+        self._has_native_models = any(
+            isinstance(part, inspect.StructType | inspect.DataclassType) for part in parts or ()
+        )
         self._schema_hash: bytes | None = None
 
     @property
@@ -152,6 +156,10 @@ class TypeCodec:
             self._schema_hash = sha256(form).digest()[:DIGEST_BYTES]
         return self._schema_hash
 
+    def needs_class_check(self, data: bytes) -> bool:
+        """Return whether JSON may have a class name that msgspec would ignore when it decodes this native type."""
+        return self._has_native_models and CLASS_FIELD_JSON in data
+
     def load(self, data: bytes) -> Any:
         """Decode stored JSON.
 
@@ -160,7 +168,7 @@ class TypeCodec:
             msgspec.DecodeError: The data is not JSON.
         """
         try:
-            return self._decode(data)
+            decoded = self._decode(data)
         except (TypeMismatchError, RecursionError, MemoryError):
             raise
         except Exception as error:
@@ -173,6 +181,9 @@ class TypeCodec:
             except Exception:  # noqa: BLE001 - the same error again
                 raise mismatch(error) from error
             raise  # The data is valid, so this came from a signal handler.
+        if self.needs_class_check(data):
+            check_class_names(decode_json(data), decoded)
+        return decoded
 
     def dump(self, value: Any, max_bytes: int) -> tuple[bytes, Any]:
         """Return the JSON for a value, and the copy that `load` returns for that JSON.

@@ -56,8 +56,11 @@ class Schema:
         """Decode an `OperationPage` in one step. Return `None` if it has to be decoded one operation at a time."""
         if self._page_decoder is None:
             return None
+        json = b"[%b]" % b",".join(operations)
+        if self.type_codec.needs_class_check(json):
+            return None
         try:
-            return self._page_decoder.decode(b"[%b]" % b",".join(operations))
+            return self._page_decoder.decode(json)
         except Exception:  # noqa: BLE001 - `__post_init__` can raise anything; the slow path finds the operation
             return None
 

@@ -1,0 +1,97 @@
+"""Stored values keep their meaning when the declared types change."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, make_dataclass
+from typing import Any
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from journal import IdentityConflictError, Journal, Reducer
+from journal.errors import InvalidOperationError
+
+Open = Callable[..., Journal]
+
+
+@dataclass(frozen=True)
+class Paid:
+    cents: int
+
+
+@dataclass(frozen=True)
+class Refunded:
+    cents: int
+
+
+class Note(pydantic.BaseModel):
+    text: str
+
+
+@pytest.mark.parametrize(
+    "paid",
+    [
+        Paid,
+        attrs.make_class("Paid", {"cents": attrs.field(type=int)}),
+        pydantic.create_model("Paid", cents=int),
+        msgspec.defstruct("Paid", [("cents", int)]),
+        msgspec.defstruct("Paid", [("cents", int)], tag=True),
+        msgspec.defstruct("Paid", [("cents", int), ("note", Note | None, None)]),
+    ],
+)
+def test_refund_is_not_read_as_a_payment(open_journal: Open, paid: Any) -> None:
+    with open_journal(operation=Paid | Refunded) as j:
+        j.append_all("ann", [("1", Paid(5)), ("2", Refunded(5))])
+    j = open_journal(operation=paid, state=Reducer(int, lambda total, event: total + event.cents, int))
+
+    events = iter(j.read())
+    assert next(events).operation == paid(cents=5)
+    with pytest.raises(InvalidOperationError, match="at position 2"):
+        next(events)
+    with pytest.raises(InvalidOperationError, match="at position 2"):
+        j.load("ann")
+
+
+def test_payment_does_not_repeat_a_refund(open_journal: Open) -> None:
+    with open_journal(operation=Paid | Refunded) as j:
+        j.append_all("ann", [("1", Paid(5)), ("2", Refunded(5))])
+    j = open_journal(operation=Paid)
+
+    assert j.append("ann", Paid(5), op_id="1").repeated
+    with pytest.raises(IdentityConflictError):
+        j.append("ann", Paid(5), op_id="2")
+
+
+@pytest.mark.parametrize(
+    "returns, wrap",
+    [
+        (list[Paid | None], lambda entry: [None, entry]),
+        (frozenset[Paid], lambda entry: [entry]),
+        (dict[int, Paid], lambda entry: {"7": entry}),
+        (tuple[Note, Paid], lambda entry: [{"text": ""}, entry]),
+        (make_dataclass("Order", [("entry", Paid)]), lambda entry: {"entry": entry}),
+        (msgspec.defstruct("Row", [("entry", Paid)], array_like=True, tag=1), lambda entry: [1, entry]),
+        (pydantic.create_model("Order", entry=Paid), lambda entry: {"entry": entry}),
+        (pydantic.RootModel[list[Paid]], lambda entry: [entry]),
+    ],
+)
+def test_class_of_a_nested_value_is_checked(j: Journal, returns: Any, wrap: Callable[[Any], Any]) -> None:
+    j.step("paid", lambda: wrap({"$type": "Paid", "cents": 5}))
+    j.step("refunded", lambda: wrap({"$type": "Refunded", "cents": 5}))
+
+    assert "Paid(cents=5)" in repr(j.step("paid", pytest.fail, returns=returns))
+    with pytest.raises(TypeError, match="other than Paid"):
+        j.step("refunded", pytest.fail, returns=returns)
+
+
+def test_type_field_of_another_party_is_kept(open_journal: Open) -> None:
+    class Webhook(msgspec.Struct, rename={"kind": "$type"}):
+        kind: str
+        body: dict[str, Any]
+
+    webhook = Webhook("Billing.Event", {"$type": "Billing.Invoice"})
+    j = open_journal(operation=Webhook)
+    j.append("webhooks", webhook, op_id="1")
+
+    assert [each.operation for each in j.read()] == [webhook]
