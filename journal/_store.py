@@ -143,7 +143,7 @@ class Write(msgspec.Struct, gc=False):
     Attributes:
         guards: Preconditions: by key, the position that an index row must have, or 0 if the row must be absent.
         records: Records to append. The store assigns positions and sequences, extends the hash chain, and puts the rows
-            of `index_changes`. Operations in one write are consecutive and belong to one stream.
+            of `index_changes`. Operations in one write are consecutive.
         rows: Data rows to put, and rows to delete (`None`). The writer deletes the index rows of superseded records.
         rewrites: Records that replace those at the given positions and keep their digests in the chain: the same record
             without content, or a `PrunedRecord`. For the latter, the store sets `first`, puts index rows, merges runs, and
@@ -207,14 +207,14 @@ class Merge(msgspec.Struct):
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
-    """A durable write, with the position of its first record and the sequence of its first operation.
+    """A durable write, with the position of its first record and the sequence of each of its operations.
 
     If its decision was merged with others, `shared` is the receipt of the write for their `Merge.state`.
     """
 
     write: Write
     position: int
-    sequence: int = 0
+    sequences: Sequence[int] = ()
     shared: Receipt | None = None
 
 

@@ -14,6 +14,7 @@ from collections.abc import (
     Generator,
     Iterable,
     Iterator,
+    Mapping,
 )
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, Self, TypeVar, cast, overload
@@ -26,6 +27,7 @@ from journal._core.consumers import recover
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
+from journal._core.log.across import Handler, append_across
 from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
 from journal._core.removal import compaction, pruning
@@ -206,6 +208,36 @@ class AsyncJournal(JournalBase):
         return await self._run(
             append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
         )
+
+    async def append_across(
+        self,
+        operations: Iterable[tuple[str | Handler, str | UUID, Any]],
+        *,
+        actor: str = "",
+        expected: Mapping[str, int] | None = None,
+    ) -> list[values.Committed | values.AlreadyCommitted]:
+        """Store events (operations) in several streams (named lists of events) in one commit. All or none are stored.
+
+        Pass triples of a stream, an ID and an operation, as in
+        `await j.append_across([("ann", "t-1", -5), ("bob", "t-1", 5)])`. The operations get consecutive positions. The
+        returned list has one result for each triple, in the same order.
+
+        It is safe to repeat the whole call. `expected` maps streams to the sequences that they must have. On an app's
+        journal, a handler in place of a stream submits a job in the same commit.
+
+        This is the async form of `Journal.append_across`, which has the details.
+        """
+        return await self._run(append_across(self._ctx, self._handle.hooks, operations, actor, expected))
+
+    async def find(self, stream: str, op_id: str | UUID) -> values.Committed | values.AlreadyCommitted | None:
+        """Return the event (operation) that has this ID in a stream (a named list of events), or `None`.
+
+        Use it to recognize a retried request before you decide on it again. Call it after `load`, and append with
+        `expected`, which then detects a retry that runs at the same time.
+
+        This is the async form of `Journal.find`, which has the details.
+        """
+        return await self._read(append.find, self._handle.hooks, stream, op_id)
 
     async def enqueue(
         self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = ""

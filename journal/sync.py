@@ -21,6 +21,7 @@ from journal._core.consumers import recover
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
+from journal._core.log.across import Handler, append_across
 from journal._core.log.hooks import Reducer
 from journal._core.log.streams import check_cursor, check_in_log
 from journal._core.operator import resolution
@@ -259,6 +260,54 @@ class Journal(JournalBase):
         return self._run(
             append.append(self._ctx, self._handle.hooks, stream, operations, actor, expected, replica=replica)
         )
+
+    def append_across(
+        self,
+        operations: Iterable[tuple[str | Handler, str | UUID, Any]],
+        *,
+        actor: str = "",
+        expected: Mapping[str, int] | None = None,
+    ) -> list[values.Committed | values.AlreadyCommitted]:
+        """Store events (operations) in several streams (named lists of events) in one commit. All or none are stored.
+
+        Pass triples of a stream, an ID and an operation, as in
+        `j.append_across([("ann", "t-1", -5), ("bob", "t-1", 5)])`. The operations get consecutive positions. The
+        returned list has one result for each triple, in the same order.
+
+        It is safe to repeat the whole call. Nothing is written then, `expected` is not checked, and the results are those
+        of a repeated `append`. An empty list also writes nothing and checks no sequence.
+
+        On `app.journal`, pass one of the app's handlers in place of a stream to submit a job in the same commit, as in
+        `(send_receipt, "t-1", receipt)`. Inside another job, make such a call in a step, with IDs that stay the same if
+        the step is retried.
+
+        Args:
+            operations: The triples. The journal's `validate`, `authorize` and `Reducer` run for each, as in `append`.
+            actor: The user or service that appends the operations. A job has no actor, as with `Handler.submit`.
+            expected: The sequence that each of some streams must have, as in `{"ann": 3}`, or 0 for a new stream. It may
+                name streams that you have only read.
+
+        Raises:
+            IdentityConflictError: An ID was already used with a different operation or actor, or only some of the IDs
+                are stored. That includes a repeat after `reset` or an app's `forget_after` has freed some of them.
+            SequenceConflictError: A stream in `expected` has another sequence.
+            InvalidOperationError: An operation cannot be stored, or the journal's `validate` or `Reducer` raised.
+            OperationRefusedError: The journal's `authorize` rejected an operation.
+            ValueError: An ID appears twice for one stream, or a handler is retired or belongs to another journal.
+            RuntimeError: A handler was passed directly in a job's handler, outside a step or effect.
+        """
+        return self._run(append_across(self._ctx, self._handle.hooks, operations, actor, expected))
+
+    def find(self, stream: str, op_id: str | UUID) -> values.Committed | values.AlreadyCommitted | None:
+        """Return the event (operation) that has this ID in a stream (a named list of events), or `None`.
+
+        Use it to recognize a retried request before you decide on it again. Call it after `load`, and append with
+        `expected`, which then detects a retry that runs at the same time.
+
+        The result is that of a repeated `append`: a `Committed` with `repeated=True`, or an `AlreadyCommitted` if the
+        operation was compacted, erased or deleted. IDs from before a `reset` of the stream are not found.
+        """
+        return self._read(append.find, self._handle.hooks, stream, op_id)
 
     def enqueue(self, connection: Any, stream: str, operation: Any, *, op_id: str | UUID, actor: str = "") -> None:
         """Store an event (an operation) only if your own database transaction commits. PostgreSQL only.

@@ -684,7 +684,8 @@ class SnapshotRow(Stored, frozen=True):
     """A stream's state as JSON. With sequence 0 it only marks the stream as having a reducer.
 
     Attributes:
-        position: The position of the last operation applied. If it is 0, use the `Row.position` of the snapshot.
+        position: The position of the last operation applied. If it is 0 or negative, add the `Row.position` of the
+            snapshot, which was saved in the same write as that operation.
         highest_version: The highest reducer version that has saved a snapshot since the last compaction.
     """
 

@@ -89,13 +89,12 @@ class EventLog:
                     break
             else:
                 return
-        sequence = receipt.sequence
+        sequences = iter(receipt.sequences)
         for index, record in enumerate(records):
+            sequence = next(sequences) if type(record) is OperationRecord else 0
             level, event, fields = _describe(record, sequence, milliseconds(seconds))
-            if type(record) is OperationRecord:
-                sequence += 1
-                if receipt.write.traces is not None:
-                    fields.update(via="outbox", traceparent=receipt.write.traces[record.op_id] or None)
+            if type(record) is OperationRecord and receipt.write.traces is not None:
+                fields.update(via="outbox", traceparent=receipt.write.traces[record.op_id] or None)
             self.emit(level, event, position=receipt.position + index, **fields, kind=kind_of(record))
 
     def failed(self, error: BaseException) -> None:

@@ -6,7 +6,7 @@ import bisect
 import os
 import secrets
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any, NoReturn, TypeVar, cast
@@ -132,10 +132,10 @@ class MemoryStore(_store.Store):
                 self._delete(key)
             else:
                 self._put(key, len(self._log) + len(write.records), value)
-        sequence = self._append(write.records)
+        sequences = self._append(write.records)
         if write.rewrites:
             self._rewrite(write.rewrites)
-        return _store.Receipt(write, first, sequence)
+        return _store.Receipt(write, first, sequences)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
         plan = read_plan(self, rewrites, len(self._log))
@@ -148,15 +148,17 @@ class MemoryStore(_store.Store):
         for key, position in plan.rows.items():
             self._put(key, position)
 
-    def _append(self, records: Sequence[LogRecord]) -> int:
-        """Append the records of a write, and return the sequence of the first operation, or 0."""
+    def _append(self, records: Sequence[LogRecord]) -> list[int]:
+        """Append the records of a write, and return the sequence of each operation."""
         head = len(self._log)
         sequences: list[int] = []
+        counts: Counter[str] = Counter()
         for record in records:
             self._log.append(record)
             if isinstance(record, OperationRecord):
                 _, last = self._rows.get(_store.STREAMS + record.stream.encode(), (0, None))
-                sequences.append(int.from_bytes(last or b"") + len(sequences) + 1)
+                counts[record.stream] += 1
+                sequences.append(int.from_bytes(last or b"") + counts[record.stream])
                 self._log[-1] = msgspec.structs.replace(record, sequence=sequences[-1])
                 self._operations[record.stream].append(len(self._log))
                 self._operations[None].append(len(self._log))
@@ -165,7 +167,7 @@ class MemoryStore(_store.Store):
                 self._delete(key)
             else:
                 self._put(key, row[0], row[1] or None)
-        return min(sequences, default=0)
+        return sequences
 
     def _row(self, key: bytes) -> _store.Row:
         position, value = self._rows[key]

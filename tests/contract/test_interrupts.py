@@ -17,7 +17,7 @@ import journal
 from journal import Accepted, Reducer
 from journal._codec import payloads
 from journal._core.effects import protocol
-from journal._core.log import append, hooks, snapshots
+from journal._core.log import append, checks, hooks, snapshots
 from journal._runtime import group_commit, singleflight, sync_driver
 from journal._storage.lmdb import environment, locking, store, writer
 from journal._store import Decision, Pending, Write
@@ -35,7 +35,7 @@ class SoftTimeLimitError(Exception):
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, SoftTimeLimitError, TimeoutError])
 @pytest.mark.parametrize(
-    "module", [hooks, append, payloads, snapshots, environment, group_commit, store, writer, locking]
+    "module", [hooks, append, checks, payloads, snapshots, environment, group_commit, store, writer, locking]
 )
 def test_append_interrupted_at_any_line_is_atomic(
     tmp_path: Path, module: ModuleType, error: type[BaseException]

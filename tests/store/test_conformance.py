@@ -104,7 +104,7 @@ def test_store_assigns_positions_and_sequences(store: Store) -> None:
 
     receipts = commit(store, *[Write(records=records) for records in writes])
 
-    assert [(receipt.position, receipt.sequence) for receipt in receipts] == [(1, 1), (3, 1), (4, 3)]
+    assert [(receipt.position, receipt.sequences) for receipt in receipts] == [(1, [1, 2]), (3, [1]), (4, [3])]
     assert store.get([STREAMS + b"a"]) == [Row(STREAMS + b"a", 4, None, pack_u64(3))]
     assert store.read_log(3, 10) == [Row(b"", 4, replace(operation("a", "4"), sequence=3))]
     assert json.loads(store.read_operations("b", 0, 1).operations[0]) == ["b", 1, 3, "3", "ann", 5, "3", False, 1]
@@ -126,7 +126,7 @@ def test_reset_restarts_the_sequence(store: Store) -> None:
 
     *_, receipt = commit(store, *[Write(records=[record]) for record in records])
 
-    assert (receipt.position, receipt.sequence) == (3, 1)
+    assert (receipt.position, receipt.sequences) == (3, [1])
     assert [row and row.position for row in store.get([identity_key("a", n, "1") for n in (1, 2, 3)])] == [1, 3, None]
 
 
@@ -182,7 +182,10 @@ def test_conflicts_leave_no_gaps_in_positions_or_sequences(store: Store) -> None
     results = commit(store, *[Write(guards, [operation(name, str(n))]) for n, (guards, name) in enumerate(appends)])
 
     conflict = Conflict({EFFECTS + KEY: None, OPEN + KEY: Row(OPEN + KEY, 1, event(INTENT))})
-    places = [result if type(result) is Conflict else (result.position, result.sequence) for result in results]
+    places = [
+        result if type(result) is Conflict else (result.position, min(result.sequences, default=0))
+        for result in results
+    ]
     assert places == [conflict, (2, 1), (3, 1), conflict, (4, 2), conflict]
     assert [(row.key[1:], row.position, row.value[-1]) for row in scan_all(store, STREAMS)] == [
         (b"a", 3, 1),

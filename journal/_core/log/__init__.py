@@ -21,12 +21,14 @@ Consider `append("orders", order, op_id="7")`:
    `IDENTITIES`, and that the stream's row in `EPOCHS` is unchanged. The store assigns the position and the sequence, and
    updates `IDENTITIES` and `STREAMS`.
 2. If the row exists, nothing is written. An equal operation gets the first result, and any other is a conflict.
-3. `hooks` runs `validate`, `authorize` and the reducer as part of the same commit. From time to time, `snapshots` adds
+3. `checks` compares `expected`, and runs the functions of `hooks`, in the same commit. From time to time, `snapshots` adds
    the new state to it, in `SNAPSHOTS`. With `replica=`, `replicas` checks the row in `REPLICAS` or adds its record.
 4. `reading` returns the operation while its epoch is current. `load` applies it to the snapshot, if that is older.
 5. A reader saves its position in `CURSORS`. Once all readers have passed the operation, `compact` may record a new floor
    in `EPOCHS` and drop the payload, by way of `DELETIONS`. The row in `IDENTITIES` stays, so step 2 still applies.
 6. An app's retention may delete the operation. The row in `IDENTITIES` then points to a tombstone.
+
+`across` takes the same steps for several streams in one write, and refuses the write if only some of its IDs are new.
 
 `enqueue` puts an operation into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
 same commit, or moves the entry to `REFUSED`. `restores` identifies the entries that may already have had a job before a

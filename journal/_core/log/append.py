@@ -1,9 +1,8 @@
-"""Appending operations."""
+"""Appending operations, and recognizing those that are already stored."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 from uuid import UUID
@@ -15,10 +14,10 @@ from journal import _store
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core import tombstones
-from journal._core.log import replicas, snapshots
-from journal._core.log.hooks import Hooks, State, as_hook
+from journal._core.log.checks import CheckedWrite, Commit, extended
+from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
-from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of, sequence_of
+from journal._core.log.streams import FIRST_EPOCH, Epoch, epoch_of
 from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
 from journal._format.records import (
@@ -26,12 +25,11 @@ from journal._format.records import (
     CompactionRecord,
     JobRecord,
     OperationRecord,
-    ReplicaRecord,
     ResetRecord,
     is_erased,
 )
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
-from journal.errors import IdentityConflictError, InvalidOperationError, SequenceConflictError
+from journal.errors import IdentityConflictError, InvalidOperationError
 from journal.values import AlreadyCommitted, Committed
 
 EPOCHS_CACHED_MAX: Final = 16_384
@@ -45,9 +43,14 @@ Draft = tuple[bytes, Any]
 _Result = Committed | AlreadyCommitted
 
 
-_Request = _store.Write | _store.Decision
-Commit = Callable[[_Request, list[OperationRecord]], Steps[_store.Receipt | _store.Conflict]]
-"""Commits the request that appends some operations, with changes of its own."""
+class NewOperation(msgspec.Struct, eq=False, gc=False):
+    """An operation to append, with the schema that has encoded it."""
+
+    stream: str
+    op_id: str
+    actor: str
+    draft: Draft
+    schema: Schema
 
 
 class Encoded(msgspec.Struct, frozen=True):
@@ -61,18 +64,6 @@ class Encoded(msgspec.Struct, frozen=True):
     parent: JobRecord | None = None
 
 
-def extended(request: _Request, extra: _store.Write) -> _Request:
-    """Return a request that also has the guards, records and rows of `extra`, after its own, and its `restored_at`."""
-    if isinstance(request, _store.Decision):
-        return _store.Decision(lambda reader, cache: _extend(request.decide(reader, cache), extra))
-    return _extend(request, extra)
-
-
-def _extend(write: _store.Write, extra: _store.Write) -> _store.Write:
-    records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
-    return replace(write, guards=write.guards | extra.guards, records=records, rows=rows, restored_at=extra.restored_at)
-
-
 def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     ctx: Context,
     hooks: Hooks,
@@ -84,15 +75,10 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     *,
     replica: str | None = None,
 ) -> Steps[list[_Result]]:
-    """Append `(op_id, operation)` pairs atomically. If given, `schema` encodes them instead of `hooks.schema`.
-
-    To avoid a read, the first write assumes that the cached epoch is current and that every op_id is new. If not, the
-    store returns a `Conflict` with the current epoch and the existing operations, and the rest are written again.
-    """
+    """Append `(op_id, operation)` pairs atomically. If given, `schema` encodes them instead of `hooks.schema`."""
     stream = check_stream(stream)
     actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
-    if expected is not None:
-        check_int(expected, "expected", 0)
+    sequences = {} if expected is None else {stream: check_int(expected, "expected", 0)}
     if replica is not None:
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
     schema = schema or hooks.schema
@@ -102,36 +88,93 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         commit, parent = operations.commit, operations.parent
     else:
         op_ids, drafts = encode_operations(schema, stream, operations)
-    epoch = hooks.epochs.get(stream, FIRST_EPOCH)
-    results: dict[str, _Result] = {}
-    new = drafts
+    new = {op_id: NewOperation(stream, op_id, actor, draft, schema) for op_id, draft in drafts.items()}
+    results = yield from commit_operations(
+        ctx, hooks, new.values(), sequences, replica=replica, commit=commit, parent=parent
+    )
+    ordered = []
+    for op_id in op_ids:
+        result = results[new[op_id]]
+        ordered.append(result)
+        if len(new) < len(op_ids) and not result.repeated:  # A later use of the ID in this call is a repeat.
+            results[new[op_id]] = replace(result, repeated=True)
+    return ordered
+
+
+def commit_operations(
+    ctx: Context,
+    hooks: Hooks,
+    operations: Collection[NewOperation],
+    expected: Mapping[str, int],
+    *,
+    replica: str | None = None,
+    commit: Commit | None = None,
+    parent: JobRecord | None = None,
+    is_indivisible: bool = False,
+) -> Steps[dict[NewOperation, _Result]]:
+    """Commit those of some distinct operations that are not stored yet, and return the results of all.
+
+    To avoid a read, the first write assumes that the cached epochs are current and that every op_id is new. If not, the
+    store returns a `Conflict` with the current epochs and the existing operations, and the rest are written again.
+
+    Raises:
+        IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and only some are stored.
+    """
+    epochs = {each.stream: hooks.epochs.get(each.stream, FIRST_EPOCH) for each in operations}
+    results: dict[NewOperation, _Result] = {}
+    new = operations
     while new:
-        at, number = ctx.now(), epoch.number
-        guards, records = {_store.EPOCHS + stream.encode(): epoch.position}, []
-        for op_id, (payload, _) in new.items():
-            guards[_store.identity_key(stream, number, op_id)] = 0
-            records.append(OperationRecord(stream, number, op_id, actor, at, _store.digest(payload), payload))
-        if expected is None and replica is None and not hooks.run_on_append:
-            write = _store.Write(guards, records)
-            reply: _store.Receipt | _store.Conflict = (yield from commit(write, records)) if commit else (yield write)
+        guards, records = _guards_and_records(new, epochs, ctx.now())
+        if expected or replica is not None or hooks.run_on_append:
+            reply = yield from CheckedWrite(hooks, guards, records, epochs, expected, replica).commit(commit)
+        elif commit is not None:
+            reply = yield from commit(partial(extended, _store.Write(guards, records)), records)
         else:
-            reply = yield from _commit_checked(hooks, guards, records, expected, commit, replica=replica)
+            reply = yield _store.Write(guards, records)
         if isinstance(reply, _store.Receipt):
-            sequence, offset = reply.sequence, reply.position - reply.sequence
-            for op_id, (_, value) in new.items():
-                results[op_id] = Committed(stream, sequence, sequence + offset, op_id, actor, at, value, False, number)
-                sequence += 1
+            for index, each in enumerate(new):
+                record, place = records[index], (each.stream, reply.sequences[index], reply.position + index)
+                results[each] = Committed(*place, each.op_id, each.actor, record.at, each.draft[1], False, record.epoch)
             break
-        epoch = _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()])
-        if epoch.number == number:
-            for op_id, draft in new.items():
-                row = reply.rows[_store.identity_key(stream, number, op_id)]
-                if row and not (ctx.forgetter and (yield from ctx.forgetter.forget_id(row, parent))):
-                    results[op_id] = _answer_repeat(schema, tombstones.operation_of(row), epoch, actor, draft)
+        epochs = {stream: _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()]) for stream in epochs}
+        if all(record.epoch == epochs[record.stream].number for record in records):
+            results |= yield from _answer_repeats(ctx, new, epochs, reply, parent)
         else:
-            results.clear()
-        new = {op_id: draft for op_id, draft in drafts.items() if op_id not in results}
-    return _in_order(op_ids, results)
+            results.clear()  # A reset has made the IDs of its stream new again.
+        new = [each for each in operations if each not in results]
+        if is_indivisible and new and results:
+            stored = next(iter(results.values()))
+            raise IdentityConflictError(stored.stream, stored.op_id, stored.position, is_partial=True)
+    return results
+
+
+def _guards_and_records(
+    operations: Iterable[NewOperation], epochs: dict[str, Epoch], at: int
+) -> tuple[dict[bytes, int], list[OperationRecord]]:
+    """Return guards which require that the epochs are current and the IDs are new, and the records to append."""
+    guards, records = {}, []
+    for stream, epoch in epochs.items():
+        guards[_store.EPOCHS + stream.encode()] = epoch.position
+    for each in operations:
+        number, payload = epochs[each.stream].number, each.draft[0]
+        guards[_store.identity_key(each.stream, number, each.op_id)] = 0
+        records.append(
+            OperationRecord(each.stream, number, each.op_id, each.actor, at, _store.digest(payload), payload)
+        )
+    return guards, records
+
+
+def find(reader: _store.Reader, hooks: Hooks, stream: str, op_id: str | UUID) -> _Result | None:
+    """Return what a repeated `append` of an op_id would return, or `None` if the ID is new."""
+    stream = check_stream(stream)
+    op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)
+    epoch = hooks.epochs.get(stream, FIRST_EPOCH)
+    while True:
+        assumed = epoch.number
+        epoch_row, row = reader.get([_store.EPOCHS + stream.encode(), _store.identity_key(stream, assumed, op_id)])
+        epoch = _cache_epoch(hooks, stream, epoch_row)
+        if epoch.number == assumed:
+            return None if row is None else _stored_result(hooks.schema, tombstones.operation_of(row), epoch)
 
 
 def encode_operations(
@@ -140,18 +183,12 @@ def encode_operations(
     """Encode `(op_id, operation)` pairs. Return `(all op_ids in order, {op_id: (JSON, value decoded from it)})`."""
     op_ids: list[str] = []
     drafts: dict[str, Draft] = {}
-    dump = schema.type_codec.dump
     for item in check_iterable(operations, "operations"):
         if not isinstance(item, tuple | list) or len(item) != 2:
             raise TypeError(f"operations must be pairs of op_id and operation, but item {len(op_ids)} is not")
         op_id, operation = item
         op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)
-        try:
-            draft = dump(operation, VALUE_BYTES_MAX)
-            if schema.upcasts:
-                draft = draft[0], schema.decode(draft[0])
-        except (ValueRejectedError, TypeMismatchError) as error:
-            raise InvalidOperationError(stream, op_id, str(error)) from error
+        draft = encode_operation(schema, stream, op_id, operation)
         first = drafts.setdefault(op_id, draft)
         if first is not draft and first[0] != draft[0] and schema.fingerprint(first[1]) != schema.fingerprint(draft[1]):
             raise IdentityConflictError(stream, op_id, 0)
@@ -159,55 +196,15 @@ def encode_operations(
     return op_ids, drafts
 
 
-def _commit_checked(
-    hooks: Hooks,
-    guards: dict[bytes, int],
-    records: list[OperationRecord],
-    expected: int | None,
-    commit: Commit | None,
-    *,
-    replica: str | None,
-) -> Steps[_store.Receipt | _store.Conflict]:
-    """Commit operations if the guards hold, the stream's sequence is as expected, and the hooks accept them.
-
-    A new replica is bound in the same commit. The position in the receipt is that of the first operation.
-    """
-    stream = records[0].stream
-
-    def decide(loaded: State | None, reader: _store.Reader, cache: _store.DecisionCache) -> _store.Write:
-        binding = replicas.bind(reader, replica, records[0])
-        stream_row, epoch_row, *identities = reader.get([_store.STREAMS + stream.encode(), *guards])
-        epoch, sequence = epoch_of(epoch_row), sequence_of(stream_row)
-        if any(identities) or epoch.position != guards[_store.EPOCHS + stream.encode()]:
-            return _store.Write(guards)  # positions are provisional here, but final in the resulting conflict
-        if expected is not None and expected != sequence:
-            raise SequenceConflictError(stream, sequence, expected)
-        if hooks.reducer is None:
-            for record in records:
-                hooks.check(stream, record.op_id, record.actor, record.payload, None)
-            return _store.Write(guards, [*binding, *records])
-        projector = snapshots.Projector(hooks, stream)
-        state = cache.get((State, stream))
-        if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
-            loaded = loaded if generation == hooks.states.generation else None
-            state = cache[State, stream] = projector.current(reader, epoch, sequence, loaded)
-        state, rows = projector.snapshot_if_due(reader, epoch, projector.apply_new(state, records))
-        cache[State, stream] = state
-        return _store.Write(guards, [*binding, *records], rows, answer=state)
-
-    loaded, generation = None, hooks.states.generation
-    while True:
-        with contextlib.suppress(snapshots.StaleStateError):
-            decision = _store.Decision(partial(as_hook, decide, loaded))
-            reply = (yield from commit(decision, records)) if commit else (yield decision)
-            if isinstance(reply, _store.Receipt) and isinstance(reply.write.records[0], ReplicaRecord):
-                reply = replace(reply, position=reply.position + 1)
-            if isinstance(reply, _store.Receipt) and hooks.reducer is not None:
-                state = replace(reply.write.answer, position=reply.position + len(records) - 1)
-                hooks.states.put(stream, state, generation)
-            return reply
-        generation = hooks.states.generation
-        loaded = yield from snapshots.Projector(hooks, stream).catch_up()
+def encode_operation(schema: Schema, stream: str, op_id: str, operation: Any) -> Draft:
+    """Encode one operation. Raise `InvalidOperationError` if it cannot be stored."""
+    try:
+        draft = schema.type_codec.dump(operation, VALUE_BYTES_MAX)
+        if schema.upcasts:
+            draft = draft[0], schema.decode(draft[0])
+    except (ValueRejectedError, TypeMismatchError) as error:
+        raise InvalidOperationError(stream, op_id, str(error)) from error
+    return draft
 
 
 def _cache_epoch(hooks: Hooks, stream: str, row: _store.Row[CompactionRecord | ResetRecord] | None) -> Epoch:
@@ -231,25 +228,38 @@ def is_repeat(schema: Schema, record: OperationRecord, draft: Draft) -> bool:
     return stored in (schema.fingerprint(value), schema.fingerprint(decode_json(payload)))
 
 
-def _answer_repeat(schema: Schema, row: _store.Row[OperationRecord], epoch: Epoch, actor: str, draft: Draft) -> _Result:
+def _answer_repeats(
+    ctx: Context,
+    operations: Iterable[NewOperation],
+    epochs: dict[str, Epoch],
+    conflict: _store.Conflict,
+    parent: JobRecord | None,
+) -> Steps[dict[NewOperation, _Result]]:
+    """Return the earlier commits that a conflict shows, or none if forgetting an expired ID has made it out of date."""
+    results, is_outdated = {}, False
+    for each in operations:
+        epoch = epochs[each.stream]
+        row = conflict.rows[_store.identity_key(each.stream, epoch.number, each.op_id)]
+        if row and ctx.forgetter and (yield from ctx.forgetter.forget_id(row, parent)):
+            is_outdated = True
+        elif row:
+            results[each] = _answer_repeat(each, tombstones.operation_of(row), epoch)
+    return {} if is_outdated else results
+
+
+def _answer_repeat(new: NewOperation, row: _store.Row[OperationRecord], epoch: Epoch) -> _Result:
     """Return the earlier commit of a repeated op_id. Raise `IdentityConflictError` if the content or actor differs."""
+    record, schema = row.record, new.schema
+    if not is_repeat(schema, record, new.draft) or record.actor != new.actor:
+        if record.actor == new.actor and record.payload and schema.is_upcast(record.payload):
+            _stored_result(schema, row, epoch)  # report a faulty upcast function instead of a conflict
+        raise IdentityConflictError(record.stream, record.op_id, row.position)
+    return _stored_result(schema, row, epoch)
+
+
+def _stored_result(schema: Schema, row: _store.Row[OperationRecord], epoch: Epoch) -> _Result:
     record = row.record
     identity = (record.stream, record.sequence, row.position, record.op_id, record.actor)
-    envelope = Committed(*identity, record.at, record.payload, repeated=True, epoch=record.epoch)
-    if not is_repeat(schema, record, draft) or record.actor != actor:
-        if record.actor == actor and record.payload and schema.is_upcast(record.payload):
-            schema.decode_operation(envelope)  # report a faulty upcast function instead of a conflict
-        raise IdentityConflictError(record.stream, record.op_id, row.position)
     if row.position <= epoch.last_dropped or is_erased(record):
         return AlreadyCommitted(*identity, record.epoch)
-    return schema.decode_operation(envelope)
-
-
-def _in_order(op_ids: list[str], results: dict[str, _Result]) -> list[_Result]:
-    """Return the result for each op_id, marked as repeated from its second occurrence on."""
-    ordered = []
-    for op_id in op_ids:
-        ordered.append(result := results[op_id])
-        if not result.repeated:
-            results[op_id] = replace(result, repeated=True)
-    return ordered
+    return schema.decode_operation(Committed(*identity, record.at, record.payload, repeated=True, epoch=record.epoch))

@@ -22,6 +22,7 @@ from journal._codec.depth import check_json_depth
 from journal._codec.keys import check_name
 from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decode_json
 from journal._core.log import append, restores
+from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.requests import Context, Log, Read, Steps
@@ -168,15 +169,13 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
     drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
     by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}
 
-    def commit(
-        request: _store.Write | _store.Decision, operations: list[OperationRecord]
-    ) -> Steps[_store.Receipt | _store.Conflict]:
+    def commit(request_with: RequestWith, operations: list[OperationRecord]) -> Steps[_store.Receipt | _store.Conflict]:
         options = [
             record
             for operation in operations
             for record in _job_options(operation, *by_id[operation.op_id], lost_until)
         ]
-        decision = _deleting(entries, append.extended(request, _store.Write(records=options)))
+        decision = _deleting(entries, request_with(_store.Write(records=options)))
         return cast("_store.Receipt | _store.Conflict", (yield decision))
 
     first = entries[0][1]

@@ -63,7 +63,8 @@ def read_snapshot(reader: Reader, stream: str, epoch: Epoch) -> SnapshotRow | No
     with contextlib.suppress(CorruptRecordError):
         (row,) = reader.get([SNAPSHOTS + stream.encode()])
         if row is not None and (snapshot := decode_row(row, SnapshotRow)).epoch == epoch.number:
-            return replace(snapshot, position=snapshot.position or row.position) if snapshot.sequence else snapshot
+            is_relative = snapshot.sequence > 0 and snapshot.position <= 0
+            return replace(snapshot, position=row.position + snapshot.position) if is_relative else snapshot
     return None
 
 
@@ -154,13 +155,10 @@ class Projector:
             return replace(state, json=self._hooks.reduce((self._stream, "", None), "upgrade", decode_json(state.json)))
         return None
 
-    def apply_new(self, state: State, records: list[OperationRecord]) -> State:
-        """Validate, authorize and apply uncommitted operations. The position of the result is 0."""
-        json = state.json
-        for sequence, record in enumerate(records, state.sequence + 1):
-            self._hooks.check(self._stream, record.op_id, record.actor, record.payload, json)
-            json = self._apply(json, self._hooks.schema.decode(record.payload), record, sequence, None)
-        return replace(state, sequence=state.sequence + len(records), position=0, json=json)
+    def apply_new(self, state: State, record: OperationRecord, offset: int) -> State:
+        """Apply an uncommitted operation. The result has `offset` as a relative position; see `SnapshotRow`."""
+        json = self._apply(state.json, self._hooks.schema.decode(record.payload), record, state.sequence + 1, None)
+        return State(state.epoch, state.sequence + 1, offset, json, state.snapshot_due)
 
     def snapshot_if_due(self, reader: Reader, epoch: Epoch, state: State) -> tuple[State, list[tuple[bytes, bytes]]]:
         """Return a copy of `state` with `snapshot_due` updated, and a list with the snapshot row to write, if any."""

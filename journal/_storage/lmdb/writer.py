@@ -98,21 +98,27 @@ class Batch(msgspec.Struct):
                 self.large.append(len(changes[key]))
         log = self._log
         numbered = []
-        first_sequence = sequence = first_operation = 0
+        sequences: list[int] = []
+        latest: dict[str, int] = {}
+        range_start = 0
         for record in records:
             position += 1
             if type(record) is OperationRecord:
-                if not sequence:
+                sequence = latest.get(record.stream)
+                if sequence is None:
                     key = _store.STREAMS + record.stream.encode()
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
-                    first_sequence, first_operation = sequence + 1, position
-                sequence += 1
+                sequence = latest[record.stream] = sequence + 1
+                sequences.append(sequence)
                 record = replace(record, sequence=sequence)  # noqa: PLW2901 - as it is stored
                 body = _store.operation_json(position, record) + record.payload_hash
-                if position == head or type(records[position - first + 1]) is not OperationRecord:
+                range_start = range_start or position
+                following = records[position - first + 1] if position < head else None
+                if type(following) is not OperationRecord or following.stream != record.stream:
                     key = lmdb_format.range_prefix(record.stream) + _store.pack_u64(position)
-                    changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(first_operation))
+                    changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(range_start))
+                    range_start = 0
             else:
                 body = _store.encode(record)
             numbered.append((position, record))
@@ -130,7 +136,7 @@ class Batch(msgspec.Struct):
             else:
                 changes[key] = lmdb_format.with_checksum(key, _store.pack_u64(row[0]) + row[1])
         self.head, self.link = head, link
-        return _store.Receipt(write, first, first_sequence)
+        return _store.Receipt(write, first, sequences)
 
     def _flush(self, snapshot: Snapshot, known: dict[bytes, bytes] | None = None) -> None:
         """Write the buffered changes to the transaction. If more writes follow, pass their row cache as `known`."""

@@ -158,12 +158,12 @@ class Batch(msgspec.Struct):
             for write, streams in stage.writes:
                 status = statuses[len(results)]
                 if status == _APPLIED:
-                    sequence = 0
-                    for key, count in streams.items():
+                    sequences = []
+                    for key in streams:
                         index = stage.counters[key] - 1
-                        sequence = sequence or counts[index] + 1
-                        counts[index] += count
-                    results.append(Receipt(write, head + 1, sequence))
+                        counts[index] += 1
+                        sequences.append(counts[index])
+                    results.append(Receipt(write, head + 1, sequences))
                     head += len(write.records)
                 elif status == _CONFLICT:
                     results.append(_conflict(write, found))
@@ -180,11 +180,11 @@ class _Stage(msgspec.Struct):
     As an exception, appends to one stream can share a stage, because the server counts their sequence.
 
     Attributes:
-        writes: Each write, with the number of operations that it adds to each key in `counters`.
+        writes: Each write, with the key in `counters` of each of its operations.
         counters: The keys in `STREAMS` that operations change, numbered from 1.
     """
 
-    writes: list[tuple[Write, dict[bytes, int]]] = []
+    writes: list[tuple[Write, list[bytes]]] = []
     counters: dict[bytes, int] = {}
     _counter_writes: list[int] = []
     _guards: dict[tuple[bytes, int], int] = {}
@@ -271,17 +271,16 @@ class _Stage(msgspec.Struct):
         )
 
 
-def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dict[bytes, bytes], dict[bytes, int]]:
+def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dict[bytes, bytes], list[bytes]]:
     """Return the rows that a write changes, if it follows `records_before` records in its stage.
 
     Returns:
-        Three dictionaries by row key. The first has the number of records after which the head is the row's position, or
-        `_DELETE`. The second has the values. The third has the rows in `STREAMS` that count the write's operations, with
-        the number of these.
+        Two dictionaries by row key, and a list. The first has the number of records after which the head is the row's
+        position, or `_DELETE`. The second has the values. The list has the key in `STREAMS` that counts each operation.
     """
     changes: dict[bytes, int] = {}
     values: dict[bytes, bytes] = {}
-    streams: dict[bytes, int] = {}
+    streams = [STREAMS + record.stream.encode() for record in write.records if type(record) is OperationRecord]
     for key, value in write.rows:
         if value is None:
             changes[key] = _DELETE
@@ -293,9 +292,7 @@ def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dic
             changes[key] = _DELETE
         elif not row[1]:
             changes[key] = row[0]
-        elif type(write.records[row[0] - records_before - 1]) is OperationRecord:  # The server counts the sequence.
-            streams[key] = list(map(type, write.records)).count(OperationRecord)
-        else:
+        elif type(write.records[row[0] - records_before - 1]) is not OperationRecord:  # The server counts operations.
             changes[key], values[key] = row
     return changes, values, streams
 

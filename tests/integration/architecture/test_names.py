@@ -32,6 +32,7 @@ VALUES = {
 }
 METHODS = {
     "append",
+    "append_across",
     "append_all",
     "backup",
     "clear_effect",
@@ -43,6 +44,7 @@ METHODS = {
     "delete_cursor",
     "effect",
     "effects",
+    "find",
     "head",
     "history",
     "load",

@@ -18,6 +18,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import CLOCK_STEP_NS, HandlerSpec, ScheduleSpec
 from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.log import append, restores
+from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch, sequence_of
@@ -348,13 +349,13 @@ class Ticker:
         lost_until = yield from restores.lost_until(self._ctx)
         maybe_lost = {tick_id(tick) for tick in ticks if tick <= lost_until}
 
-        def commit(request: Write | Decision, operations: list[OperationRecord]) -> Steps[Any]:
+        def commit(request_with: RequestWith, operations: list[OperationRecord]) -> Steps[Any]:
             submissions = [
                 SubmissionRecord(each.stream, each.epoch, each.op_id, each.at, root=restores.BEFORE_RESTORE)
                 for each in operations
                 if each.op_id in maybe_lost
             ]
-            whole = append.extended(request, replace(moved, records=[*moved.records, *submissions]))
+            whole = request_with(replace(moved, records=[*moved.records, *submissions]))
             result = yield whole if spec.overlap else Decision(partial(_unless_held_back, whole, handler, spec))
             absent = {identity_key(each.stream, each.epoch, each.op_id): 0 for each in operations}
             if isinstance(result, Conflict) and result.failed(moved.guards | absent):

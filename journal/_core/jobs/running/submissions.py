@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -23,6 +23,8 @@ from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.path import check_path, reject_changed_value
 from journal._core.jobs.running.recording import Update
 from journal._core.log import append
+from journal._core.log.across import JobTarget
+from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import read_epoch
@@ -38,7 +40,7 @@ from journal._format.records import (
     OutboxRow,
     SubmissionRecord,
 )
-from journal._store import Conflict, Decision, Reader, Receipt, Write
+from journal._store import Conflict, Reader, Receipt, Write
 
 Item = tuple[str, Any]
 """A valid ID and its operation."""
@@ -59,6 +61,23 @@ class Submitter(msgspec.Struct, frozen=True):
         epochs = yield from self._append(self._encode(items), delay)
         return [epochs[op_id] for op_id, _ in items]
 
+    def target(self, notify: Callable[[], None]) -> JobTarget:
+        """Return what `append_across` needs to act like `submit`."""
+
+        def options(operation: OperationRecord, number: int) -> Write:
+            labels = {operation.op_id: self._labels(operation.payload)}
+            return Write({self._retired_key: 0}, list(self._options([operation], 0, labels, None, start=number)))
+
+        return JobTarget(self.handler.stream, self.schema, options, self._check_not_retired, notify)
+
+    @property
+    def _retired_key(self) -> bytes:
+        return keys.RETIRED + self.handler.name.encode()
+
+    def _check_not_retired(self, conflict: Conflict) -> None:
+        if conflict.rows[self._retired_key]:
+            raise _retired(self.handler)
+
     def _encode(self, items: Sequence[Item]) -> _Drafts:
         return append.encode_operations(self.schema, self.handler.stream, items)[1]
 
@@ -71,17 +90,16 @@ class Submitter(msgspec.Struct, frozen=True):
         """
         not_before = self._end_of(delay)
         labels = {op_id: self._labels(payload) for op_id, (payload, _) in drafts.items()}
-        retired_key = keys.RETIRED + self.handler.name.encode()
 
-        def commit(request: Write | Decision, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
-            options = Write({retired_key: 0}, list(self._options(operations, not_before, labels, parent)))
+        def commit(request_with: RequestWith, operations: list[OperationRecord]) -> Steps[Receipt | Conflict]:
+            options = Write({self._retired_key: 0}, list(self._options(operations, not_before, labels, parent)))
             own = Write()
             if parent is not None:
                 updates = [Update(calls[each.op_id], {"answer": (each.epoch,)}) for each in operations]
                 own = parent.recorder.build(updates)
-            result: Receipt | Conflict = yield append.extended(request, combine([options, own]))
-            if isinstance(result, Conflict) and result.rows[retired_key]:
-                raise _retired(self.handler)
+            result: Receipt | Conflict = yield request_with(combine([options, own]))
+            if isinstance(result, Conflict):
+                self._check_not_retired(result)
             if parent is not None:
                 parent.recorder.note_result(own, result)
                 if isinstance(result, Conflict) and self.ctx.forgetter:
@@ -103,10 +121,16 @@ class Submitter(msgspec.Struct, frozen=True):
                 raise execution.wait("job", wait=f"{child.handler}/{child.op_id}", topics=(job_topic(child),))
 
     def _options(
-        self, operations: list[OperationRecord], not_before: int, labels: dict[str, Labels], parent: Execution | None
+        self,
+        operations: list[OperationRecord],
+        not_before: int,
+        labels: dict[str, Labels],
+        parent: Execution | None,
+        *,
+        start: int = 0,
     ) -> Iterator[SubmissionRecord | LabelRecord]:
-        """Yield the records for the delay, root, parent and labels of the jobs that have any."""
-        for number, operation in enumerate(operations):
+        """Yield the records for the delay, root, parent and labels of the jobs that have any, numbered from `start`."""
+        for number, operation in enumerate(operations, start):
             identity = (operation.stream, operation.epoch, operation.op_id)
             submission = SubmissionRecord(
                 *identity, at=operation.at, number=number, not_before=not_before, root=self.root
@@ -122,7 +146,7 @@ class Submitter(msgspec.Struct, frozen=True):
         """Return the entries with which `Handler.submit_all` enqueues operations."""
         not_before = self._end_of(delay)
         drafts = self._encode(items)
-        (retired,) = yield Read(lambda reader: reader.get([keys.RETIRED + self.handler.name.encode()]), basis=set())
+        (retired,) = yield Read(lambda reader: reader.get([self._retired_key]), basis=set())
         if retired:
             raise _retired(self.handler)
         return [

@@ -1,0 +1,127 @@
+"""The checks that are part of an append's commit: expected sequences, replicas and the application's hooks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from journal._core.log import replicas
+from journal._core.log.hooks import Hooks, State, as_hook
+from journal._core.log.snapshots import Projector, StaleStateError
+from journal._core.log.streams import Epoch, sequence_of
+from journal._core.requests import Steps
+from journal._format.records import OperationRecord, ReplicaRecord
+from journal._store import STREAMS, Conflict, Decision, DecisionCache, Reader, Receipt, Write
+from journal.errors import SequenceConflictError
+
+RequestWith = Callable[[Write], Write | Decision]
+"""Returns the request that appends some operations, followed by the guards, records and rows of its argument."""
+Commit = Callable[[RequestWith, list[OperationRecord]], Steps[Receipt | Conflict]]
+"""Commits some operations together with changes of its own."""
+
+
+class CheckedWrite(msgspec.Struct):
+    """Operations to commit if the guards hold, each stream's sequence is as expected, and the hooks accept them.
+
+    Attributes:
+        epochs: The epoch that the guards assume for each stream of `operations`.
+        expected: The sequences that some streams must have. These need not be streams of `operations`.
+        replica: A replica of the first operation's stream. If it is new, it is bound in the same commit.
+    """
+
+    hooks: Hooks
+    guards: dict[bytes, int]
+    operations: list[OperationRecord]
+    epochs: dict[str, Epoch]
+    expected: Mapping[str, int]
+    replica: str | None
+    _loaded: dict[str, State] = {}  # The handle's cache may be too small to keep these until the commit.
+    _generation: int = 0
+
+    def commit(self, commit: Commit | None) -> Steps[Receipt | Conflict]:
+        """Commit the operations, and cache the new states. The position in the receipt is that of the first operation."""
+        self._generation = self.hooks.states.generation
+        while True:
+            with contextlib.suppress(StaleStateError):
+                if commit is None:
+                    reply: Receipt | Conflict = yield self._request_with(None)
+                else:
+                    reply = yield from commit(self._request_with, self.operations)
+                return self._finish(reply) if isinstance(reply, Receipt) else reply
+            self._generation = self.hooks.states.generation
+            for stream in self.epochs:
+                self._loaded[stream] = yield from Projector(self.hooks, stream).catch_up()
+
+    def _request_with(self, extra: Write | None) -> Decision:
+        return Decision(partial(as_hook, self._decide, extra))
+
+    def _decide(self, extra: Write | None, reader: Reader, cache: DecisionCache) -> Write:
+        binding = replicas.bind(reader, self.replica, self.operations[0])
+        sequences = self._read_sequences(reader)
+        if sequences is None:
+            return extended(Write(self.guards), extra)  # Positions are provisional here, but final in the conflict.
+        for stream, expected in self.expected.items():
+            if sequences[stream] != expected:
+                raise SequenceConflictError(stream, sequences[stream], expected)
+        states: dict[str, State] = {}
+        if self.hooks.reducer is not None:
+            for stream in self.epochs:
+                states[stream] = self._current_state(reader, cache, stream, sequences[stream])
+        self._run_hooks(states, records_after=len(extra.records) if extra else 0)
+        snapshots = []
+        for stream, state in states.items():
+            states[stream], rows = Projector(self.hooks, stream).snapshot_if_due(reader, self.epochs[stream], state)
+            snapshots += rows
+            cache[State, stream] = states[stream]
+        return extended(Write(self.guards, [*binding, *self.operations], snapshots, answer=states), extra)
+
+    def _read_sequences(self, reader: Reader) -> dict[str, int] | None:
+        """Read the sequence of each stream that is written or expected. Return `None` if a guard does not hold."""
+        streams = {**self.epochs, **self.expected}
+        rows = reader.get([*self.guards, *[STREAMS + stream.encode() for stream in streams]])
+        for position, row in zip(self.guards.values(), rows, strict=False):
+            if position != (row.position if row else 0):
+                return None
+        return dict(zip(streams, map(sequence_of, rows[len(self.guards) :]), strict=True))
+
+    def _current_state(self, reader: Reader, cache: DecisionCache, stream: str, sequence: int) -> State:
+        """Return a stream's state after the earlier writes of this commit."""
+        epoch = self.epochs[stream]
+        state: State | None = cache.get((State, stream))
+        if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
+            loaded = self._loaded.get(stream) if self._generation == self.hooks.states.generation else None
+            state = cache[State, stream] = Projector(self.hooks, stream).current(reader, epoch, sequence, loaded)
+        return state
+
+    def _run_hooks(self, states: dict[str, State], *, records_after: int) -> None:
+        """Check the operations in order, and apply them to `states`.
+
+        The store has not assigned positions yet, so those of the new states are relative to the write's last record.
+        """
+        for offset, operation in enumerate(self.operations, 1 - len(self.operations) - records_after):
+            stream = operation.stream
+            state = states.get(stream)
+            self.hooks.check(stream, operation.op_id, operation.actor, operation.payload, state.json if state else None)
+            if state is not None:
+                states[stream] = Projector(self.hooks, stream).apply_new(state, operation, offset)
+
+    def _finish(self, receipt: Receipt) -> Receipt:
+        """Cache the new states at their final positions, and return a receipt that leaves out a replica's binding."""
+        last = receipt.position + len(receipt.write.records) - 1
+        for stream, state in receipt.write.answer.items():
+            self.hooks.states.put(stream, replace(state, position=last + state.position), self._generation)
+        if isinstance(receipt.write.records[0], ReplicaRecord):
+            return replace(receipt, position=receipt.position + 1)
+        return receipt
+
+
+def extended(write: Write, extra: Write | None) -> Write:
+    """Return a write that also has the guards, records and rows of `extra`, after its own, and its `restored_at`."""
+    if extra is None:
+        return write
+    records, rows = [*write.records, *extra.records], [*write.rows, *extra.rows]
+    return replace(write, guards=write.guards | extra.guards, records=records, rows=rows, restored_at=extra.restored_at)
