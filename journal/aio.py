@@ -23,7 +23,10 @@ from uuid import UUID
 import msgspec
 
 from journal import values
-from journal._core.consumers import recover
+from journal._core.consumers import lag, recover
+from journal._core.consumers.consume import EffectConsumer, Start
+from journal._core.consumers.loop import RETRY_DEFAULT, Consumer
+from journal._core.consumers.project import Projector
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
@@ -43,7 +46,7 @@ from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
 from journal.errors import Key, NotPerformed
 from journal.sync import Journal, open as open_sync
 from recovery import Intent, Settled
-from recovery.retry import Duration
+from recovery.retry import Duration, Retry
 from recovery.source import OnOrphaned, OnUncertain, OnUnresolved, Options
 
 P = ParamSpec("P")
@@ -722,6 +725,73 @@ class AsyncJournal(JournalBase):
             recover.recover(self._ctx, self._handle.hooks, from_cursor, options)
         )
 
+    async def consume(
+        self,
+        name: str,
+        *,
+        intents: Callable[[values.Committed], Iterable[Intent] | Awaitable[Iterable[Intent]]],
+        stream: str | None = None,
+        start: Start | None = None,
+        on_unresolved: OnUnresolved
+        | Callable[[Intent, values.EffectRecord | None], OnUnresolved | Awaitable[OnUnresolved]] = "retry",
+        on_uncertain: OnUncertain
+        | Callable[[Intent, values.EffectRecord], OnUncertain | Awaitable[OnUncertain]] = "stop",
+        on_orphaned: OnOrphaned = "stop",
+        concurrency: int = 1,
+        retry: Retry = RETRY_DEFAULT,
+    ) -> None:
+        """Run the effects of each stored event (operation) in order, and keep doing so until the journal is closed.
+
+        This is `recover` in a loop, with its cursor saved under `name`. Run it in a task, in any number of processes.
+        Failures are logged and retried. `start` chooses whether a new consumer handles the events that are already
+        stored ("beginning") or skips them ("end").
+
+        This is the async form of `Journal.consume`, which has the details. If the call is cancelled, running effects
+        finish, no more start, and another process can take over.
+        """
+        options = Options(
+            intents=intents,
+            stream=stream,
+            on_unresolved=on_unresolved,
+            on_uncertain=on_uncertain,
+            on_orphaned=on_orphaned,
+            concurrency=concurrency,
+        )
+        await self._serve(EffectConsumer(self._ctx, self._handle.hooks, name, options, start=start, retry=retry))
+
+    async def project(
+        self,
+        name: str,
+        *,
+        apply: Callable[[list[values.Committed]], object],
+        checkpoint: Callable[[], int | Awaitable[int]],
+        stream: str | None = None,
+        retry: Retry = RETRY_DEFAULT,
+    ) -> None:
+        """Keep a read model, such as a table in your own database, up to date until the journal is closed.
+
+        `apply` takes a list of events, and commits its changes together with `events[-1].position`. `checkpoint`
+        returns that position, or 0. The calls never overlap, but plain functions run in varying threads. So open a
+        `sqlite3` connection inside them, or with `check_same_thread=False`.
+
+        This is the async form of `Journal.project`, which has the details. Cancelling or closing waits for a running
+        `apply`, for at most the journal's `wait_timeout`.
+        """
+        hooks = self._handle.hooks
+        await self._serve(
+            Projector(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry)
+        )
+
+    async def wait_for_cursor(self, name: str, position: int, timeout: Duration = 30) -> None:  # noqa: ASYNC109 - part of the API
+        """Wait until the `consume` or `project` with this name has handled all of its events up to a position.
+
+        Pass the `position` that `append` returned, so that your next query of a read model sees that event. The
+        consumer may run in any process, and need not have started yet. `timeout` is in seconds or a `timedelta`.
+
+        This is the async form of `Journal.wait_for_cursor`. It raises `TimeoutError` if the time runs out.
+        """
+        await self._run(lag.wait_for_cursor(self._ctx, name, position, timeout))
+
     async def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
         """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.
 
@@ -892,6 +962,10 @@ class AsyncJournal(JournalBase):
     def _run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
         self._handle.check()
         return self._runtime.driver().run(steps)
+
+    async def _serve(self, consumer: Consumer) -> None:
+        self._handle.check(is_write=True)
+        await self._runtime.run_until_closed(consumer.run(), consumer.release)
 
     async def _read(self, function: Callable[..., T], *arguments: Any, is_long: bool = False) -> T:
         running_loop()

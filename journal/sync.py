@@ -17,7 +17,10 @@ from typing import Any, Self, TypeVar, overload
 from uuid import UUID
 
 from journal import values
-from journal._core.consumers import recover
+from journal._core.consumers import lag, recover
+from journal._core.consumers.consume import EffectConsumer, Start
+from journal._core.consumers.loop import RETRY_DEFAULT, Consumer
+from journal._core.consumers.project import Projector
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
@@ -37,7 +40,7 @@ from journal._store import Reader
 from journal._support.sizes import MAP_BYTES_DEFAULT, RECONCILE_TIMEOUT_SECONDS, WAIT_TIMEOUT_SECONDS
 from journal.errors import Key, NotPerformed
 from recovery import Intent, Settled
-from recovery.retry import Duration
+from recovery.retry import Duration, Retry
 from recovery.source import OnOrphaned, OnUncertain, OnUnresolved, Options
 
 T = TypeVar("T")
@@ -866,6 +869,109 @@ class Journal(JournalBase):
         )
         return self._run(recover.recover(self._ctx, self._handle.hooks, from_cursor, options))
 
+    def consume(
+        self,
+        name: str,
+        *,
+        intents: Callable[[values.Committed], Iterable[Intent]],
+        stream: str | None = None,
+        start: Start | None = None,
+        on_unresolved: OnUnresolved | Callable[[Intent, values.EffectRecord | None], OnUnresolved] = "retry",
+        on_uncertain: OnUncertain | Callable[[Intent, values.EffectRecord], OnUncertain] = "stop",
+        on_orphaned: OnOrphaned = "stop",
+        concurrency: int = 1,
+        retry: Retry = RETRY_DEFAULT,
+    ) -> None:
+        """Run the effects of each stored event (operation) in order, and keep doing so until the journal is closed.
+
+        This is `recover` in a loop, with its cursor saved under `name`. The call blocks, so give it a thread. Any
+        number of processes may make it: one does the work, and another takes over if that one ends. To stop it, call
+        `close` from another thread, or raise `SystemExit` in a signal handler.
+
+        No event is skipped unless an `on_*` option allows it. If an effect stops recovery, an event cannot be decoded
+        or one of your functions raises, the failure is logged and retried. The call also outlasts a database outage.
+
+        Args:
+            name: The name of the consumer and of its saved cursor.
+            intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, as in `recover`.
+            stream: Handle only the operations that were appended under this name.
+            start: Whether a new consumer handles the events that are already stored ("beginning") or skips them
+                ("end"). It is required if there are any, and is ignored once the cursor exists.
+            on_unresolved: As in `recover`.
+            on_uncertain: As in `recover`.
+            on_orphaned: As in `recover`. The effects of other consumers do not count as orphaned.
+            concurrency: As in `recover`.
+            retry: The delays after failures. After `retry.attempts` failures without progress, the consumer is logged
+                as stuck, and the retries continue.
+
+        Raises:
+            ValueError: `start` is required, `name` is already running in this process or belongs to another stream,
+                or the cursor was deleted during the call.
+            CompactedCursorError: A new consumer starts at the beginning, but `compact` has deleted an event.
+            JournalUsageError: The journal is read-only.
+            JournalClosedError: A storage failure has closed the journal.
+        """
+        options = Options(
+            intents=intents,
+            stream=stream,
+            on_unresolved=on_unresolved,
+            on_uncertain=on_uncertain,
+            on_orphaned=on_orphaned,
+            concurrency=concurrency,
+        )
+        self._serve(EffectConsumer(self._ctx, self._handle.hooks, name, options, start=start, retry=retry))
+
+    def project(
+        self,
+        name: str,
+        *,
+        apply: Callable[[list[values.Committed]], object],
+        checkpoint: Callable[[], int],
+        stream: str | None = None,
+        retry: Retry = RETRY_DEFAULT,
+    ) -> None:
+        """Keep a read model, such as a table in your own database, up to date until the journal is closed.
+
+        The read model stores the `position` of the last event that it contains, called its checkpoint. This method
+        passes the later events to `apply`. It blocks, retries failures and shares the work between processes as
+        `consume` does. Both functions run in the calling thread, and `close` waits for them.
+
+        To rebuild the read model, empty it and set its checkpoint to 0 in one transaction. Then call
+        `save_cursor(name, 0)`.
+
+        Args:
+            name: The name of the saved cursor, which follows the checkpoint and protects unread events from `compact`.
+            apply: Takes a list of up to 256 `Committed` events, and commits its changes together with the new
+                checkpoint, `events[-1].position`. It must raise instead if the stored checkpoint is no longer the one
+                that `checkpoint` last returned, as after a rebuild or a takeover. The list can end between two events
+                that were stored in one commit.
+            checkpoint: Returns the stored checkpoint, or 0 for an empty read model. If a restore of the journal has
+                lost that position, the consumer fails and retries until you rebuild the read model.
+            stream: Apply only the events that were appended under this name.
+            retry: The delays after failures, as in `consume`.
+
+        Raises:
+            ValueError: `apply` returned without storing the new checkpoint, so a retry would apply its events twice.
+                Also raised if `name` is already running in this process or belongs to another stream, or if the cursor
+                was deleted during the call.
+            JournalUsageError: The journal is read-only.
+            JournalClosedError: A storage failure has closed the journal.
+        """
+        hooks = self._handle.hooks
+        self._serve(Projector(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry))
+
+    def wait_for_cursor(self, name: str, position: int, timeout: Duration = 30) -> None:
+        """Wait until the `consume` or `project` with this name has handled all of its events up to a position.
+
+        Pass the `position` that `append` returned, so that your next query of a read model sees that event. The
+        consumer may run in any process, and need not have started yet. `timeout` is in seconds or a `timedelta`.
+
+        Raises:
+            TimeoutError: The saved cursor still has an unread event at or before `position` after `timeout`.
+            InvalidCursorError: `position` is negative, is beyond the last record, or was lost in a restore.
+        """
+        self._run(lag.wait_for_cursor(self._ctx, name, position, timeout))
+
     def save_cursor(self, name: str, cursor: int, *, stream: str | None = None) -> None:
         """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.
 
@@ -874,6 +980,8 @@ class Journal(JournalBase):
 
         A saved cursor also protects unread events: `compact` refuses to delete those after it. That applies to all
         streams, or only to `stream` if you pass it.
+
+        If `consume` is running under this name, it continues from the new cursor without waiting for its next retry.
 
         Raises:
             InvalidCursorError: `cursor` is negative or beyond the last record.
@@ -1075,6 +1183,14 @@ class Journal(JournalBase):
 
     def _run(self, steps: Steps[T]) -> T:
         return SyncDriver(self._checked()).run(steps)
+
+    def _serve(self, consumer: Consumer) -> None:
+        handle = self._checked(is_write=True)
+        try:
+            with handle.until_closed():
+                self._run(consumer.run())
+        finally:
+            SyncDriver(handle).run(consumer.release())
 
     def _read(self, function: Callable[..., T], *arguments: Any) -> T:
         self._check_caller()

@@ -138,4 +138,4 @@ class Source(Protocol[C, E]):
         """Undo `mark_passed` for an operation whose effects have now settled."""
 
     def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
-        """Pass the cursor to `Options.progress`."""
+        """Pass the cursor to `Options.progress`, or to the consumer that has started this recovery."""

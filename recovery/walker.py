@@ -29,12 +29,12 @@ _END: Final = object()
 class Walker(Generic[C, E]):
     """The state and the control flow of one call of `Journal.recover`."""
 
-    def __init__(self, source: Source[C, E], cursor: int, options: Options[C]) -> None:
+    def __init__(self, source: Source[C, E], cursor: int, options: Options[C], *, always_reports: bool = False) -> None:
         self._source = source
         self._options = options
         self._window = Window(cursor, options.concurrency)
         self._is_concurrent = options.concurrency > 1
-        self._reports_progress = options.progress is not None
+        self._reports_progress = always_reports or options.progress is not None
         self._plans_ahead = False  # There are no keys to read ahead until `intents` returns a sequence.
         self._unplanned: list[C] = []
         self._planned: deque[Operation[C, E]] = deque()

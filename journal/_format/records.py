@@ -122,6 +122,7 @@ class EffectEntry(Stored, frozen=True, tag=2):
         proof: The effect's result, as JSON.
         started_at: The time of the latest intent, in an event that leaves the effect unfinished; otherwise 0.
         may_have_happened: Whether an attempt that has ended may have reached the provider.
+        consumer: The name of the last consumer that attempted or passed the effect, if any.
     """
 
     phase: Phase
@@ -142,6 +143,7 @@ class EffectEntry(Stored, frozen=True, tag=2):
     error: str | None = None
     started_at: int = 0
     may_have_happened: bool = False
+    consumer: str = ""
 
 
 class StepRecord(Stored, frozen=True, tag=3):
@@ -721,12 +723,36 @@ class RestoredRow(Stored, frozen=True):
     confirmed_head: int = 0
 
 
+class ConsumerFailure(Stored, frozen=True):
+    """Why a consumer's last round failed: an exception, or an effect that stopped it.
+
+    Attributes:
+        count: The rounds that have failed since the cursor last moved.
+        is_stuck: Whether they have used up the attempts of the consumer's `Retry`, or it cannot retry.
+        error: The redacted exception. An event can be erased only after the cursor has moved, which drops this text.
+        key: The encoded key of the effect. Its error is only in its own record, where erasure finds it.
+        reason: The `Stop.reason` of that effect.
+    """
+
+    count: int
+    is_stuck: bool
+    error: str | None = None
+    key: bytes | None = None
+    reason: str | None = None
+
+
 class CursorRow(Stored, frozen=True):
-    """A saved cursor. `stream` is `None` if it reads all streams."""
+    """A saved cursor. `stream` is `None` if it reads all streams.
+
+    Attributes:
+        owner: The handle whose consumer advances the cursor, or 0. It stays set if that handle is closed or dies.
+    """
 
     cursor: int
     stream: str | None
     at: int
+    owner: int = 0
+    failure: ConsumerFailure | None = None
 
 
 class HandlerRow(Stored, frozen=True):

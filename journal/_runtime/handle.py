@@ -6,6 +6,7 @@ import contextlib
 import logging
 import math
 import os
+import random
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -145,6 +146,7 @@ class Handle:
             codec=codec,
             now=now,
             monotonic=time.monotonic,
+            random=random.random,
             deliver=messages.deliver_entry,
             redact=redact,
             grace=grace,
@@ -157,6 +159,7 @@ class Handle:
                 )
         self.wait_timeout = wait_timeout
         self.forget_after: int | None = None  # An `App` sets this to its option, in nanoseconds.
+        self.is_replaced = False  # An `App` sets this before it closes the handle because of a storage failure.
         self.inline_reconcile = options.inline_reconcile
         self.group = GroupCommit(self.store, wait_timeout)
         self.in_flight = SingleFlight(self.store.location)
@@ -348,7 +351,7 @@ class Handle:
         try:
             yield
         except JournalClosedError:
-            if not self.in_flight.is_closing:
+            if self.is_replaced or not self.in_flight.is_closing:
                 raise
 
     def finish_close(self, *, linger: bool = False) -> None:

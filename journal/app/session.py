@@ -193,6 +193,7 @@ class Session:
         """
         if self.has_failed:
             return
+        self.handle.is_replaced = True
         self.handle.begin_close(is_blocking=False)
         if not self.handle.in_flight.unfinished():
             self.close()

@@ -3,6 +3,10 @@
 `recover` is `Journal.recover`. It chooses the operations, and gives them to `recovery.walker`, which has the rules for
 their order and for stopping. The walker settles each effect through `planned`, which calls the effect protocol.
 
+A *consumer* does such work continuously, in *rounds*. `loop` waits for events and retries failed rounds, and
+`ownership` lets one process at a time advance the cursor. A round of `consume` calls `recover`, and a round of
+`project` applies a page to a read model. `lag` finds the first event that a cursor has not reached.
+
 These tables of `journal._store` are involved:
 
     CURSORS  the saved cursors, which keep the operations after them from being compacted

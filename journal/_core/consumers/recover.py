@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from operator import methodcaller
 from typing import Final, get_args
@@ -19,6 +19,7 @@ from journal._core.consumers.planned import PlannedEffect
 from journal._core.effects import ledger, protocol
 from journal._core.effects.calls import EffectCall, Progress, new_call
 from journal._core.log import outbox, reading
+from journal._core.log.cursors import read_row
 from journal._core.log.hooks import Hooks
 from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.log.streams import check_cursor
@@ -41,16 +42,23 @@ _PROGRESS_SECONDS: Final = 0.1
 _Operation = Operation[Committed, PlannedEffect]
 
 
+class Caller(msgspec.Struct, frozen=True):
+    """The consumer that calls `recover`. `note_progress` receives the cursor whenever that advances."""
+
+    name: str
+    note_progress: Callable[[int], requests.Steps[None]]
+
+
 def recover(
-    ctx: requests.Context, hooks: Hooks, from_cursor: int, options: Options[Committed]
+    ctx: requests.Context, hooks: Hooks, from_cursor: int, options: Options[Committed], caller: Caller | None = None
 ) -> requests.Steps[Settled]:
     """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
     check_int(from_cursor, "from_cursor")
     options = check_options(options, is_async=ctx.is_async)
     yield from outbox.drain(ctx, hooks)
-    source = JournalSource(ctx, options)
+    source = JournalSource(ctx, options, caller)
     cursor = yield from source.seek(hooks, from_cursor)
-    settled = yield from Walker(source, cursor, options).walk()
+    settled = yield from Walker(source, cursor, options, always_reports=caller is not None).walk()
     yield _log_line(settled)
     return settled
 
@@ -84,7 +92,9 @@ def _log_line(settled: Settled) -> requests.Log:
 class JournalSource:
     """The journal's implementation of `recovery.source.Source`, which documents the methods other than `seek`."""
 
-    def __init__(self, ctx: requests.Context, options: Options[Committed]) -> None:
+    def __init__(self, ctx: requests.Context, options: Options[Committed], caller: Caller | None) -> None:
+        self._caller = caller
+        self._consumer = caller.name if caller else ""
         self._ctx = ctx
         self._options = options
         self._finds_orphans = options.on_orphaned == "stop"
@@ -129,6 +139,7 @@ class JournalSource:
     def prepare(self, intent: Intent, position: int) -> PlannedEffect:
         is_repeatable = intent.reconcile is None or intent.idempotency_window is not None
         call = new_call(self._ctx, intent, records.IDEMPOTENT if is_repeatable else records.AT_MOST_ONCE, position)
+        call.consumer = self._consumer
         progress = Progress(call)
         mark = self._restore
         if mark and intent.reconcile is not None and may_have_lost(mark, position):
@@ -178,9 +189,19 @@ class JournalSource:
             with contextlib.suppress(errors.EffectPrunedError, errors.CorruptRecordError):
                 state = yield requests.Read(partial(ledger.read_state, encoded_key=key))
                 is_open = ledger.phase_of(state) in ("intent", "failed") and ledger.may_have_happened(state.record)
-                if is_open and (yield from protocol.running_owner(self._ctx, state)) is None:
+                if not is_open or (yield requests.Read(partial(self._is_foreign, key))):
+                    continue
+                if (yield from protocol.running_owner(self._ctx, state)) is None:
                     return decode_key(key)
         return None
+
+    def _is_foreign(self, encoded_key: bytes, reader: _store.Reader) -> bool:
+        """Return whether an effect was last attempted by another consumer, whose cursor still exists."""
+        with contextlib.suppress(errors.CorruptRecordError):
+            state = ledger.read_effect(reader, encoded_key)
+            if state is not None and state.record.consumer not in ("", self._consumer):
+                return read_row(reader, state.record.consumer) is not None
+        return False
 
     def mark_passed(self, effect: PlannedEffect) -> requests.Steps[None]:
         call = effect.progress.call
@@ -200,12 +221,17 @@ class JournalSource:
         yield _store.Decision(decide)
 
     def unmark_passed(self, operation: _Operation) -> requests.Steps[None]:
-        # If consumers share the stream, the other keys were passed by another consumer.
-        keys = operation.unfinished if self._finds_orphans else [one.encoded_key for one in operation.effects]
+        keys = {effect.encoded_key for effect in operation.effects}
+        if self._finds_orphans:  # Otherwise, another caller of `recover` may have passed the other keys.
+            for key in sorted({*operation.unfinished} - keys):
+                if not (yield requests.Read(partial(self._is_foreign, key))):
+                    keys.add(key)
         if marks := self._passed.intersection(_passed_key(operation.committed.position, key) for key in keys):
             yield _store.Write(rows=[(mark, None) for mark in marks], space_class=_store.SpaceClass.CLEANUP)
 
     def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
+        if self._caller is not None and not is_last:
+            yield from self._caller.note_progress(cursor)
         now = self._ctx.monotonic()
         is_due = is_last or now - self._reported_at >= _PROGRESS_SECONDS
         if is_due and self._options.progress is not None:
@@ -232,4 +258,5 @@ def _passed_event(call: EffectCall, state: ledger.State | None, now: int) -> rec
         request=call.request,
         operation=call.operation,
         reason="passed",
+        consumer=call.consumer,
     )

@@ -65,6 +65,7 @@ class EffectCall(msgspec.Struct):
         operation: The position of the operation that caused the effect, or 0.
         has_large_result: Whether even an at-most-once result may exceed the headroom for outcomes.
         function: The function of an `App`'s effect, which `intent.run` calls.
+        consumer: The name of the consumer that makes the call, if any.
     """
 
     ctx: Context
@@ -79,6 +80,7 @@ class EffectCall(msgspec.Struct):
     retry_failed: RetryFailed = True
     has_large_result: bool = False
     function: Callable[..., object] | None = None
+    consumer: str = ""
 
     def mismatch(self, entry: EffectEntry) -> str | None:
         """Describe how this call's guarantee or request conflicts with the recorded `entry`, or return `None`."""

@@ -53,6 +53,7 @@ def new_event(progress: Progress, state: State | None) -> EffectEntry:
         operation=call.operation,
         grace=call.grace(),
         not_after=not_after,
+        consumer=call.consumer,
     )
     if state is None:
         return first

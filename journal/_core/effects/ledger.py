@@ -96,6 +96,7 @@ def restart(
         attempts=last.attempts + 1,
         request=first.request or last.request,
         operation=first.operation or last.operation,
+        consumer=first.consumer or last.consumer,
         may_have_happened=may_have_happened(last),
     )
 
@@ -139,6 +140,7 @@ def follow(
         error,
         started_at,
         may_have_happened,
+        last.consumer,
     )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from journal import _store
 from journal._codec.keys import check_name
 from journal._core.log.streams import check_cursor
@@ -10,6 +12,9 @@ from journal._core.validation import check_int, check_optional_stream
 from journal._format.records import CursorRow
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.values import Cursor, SavedCursor
+
+HANDLER_PREFIX: Final = "handler:"
+"""Starts the name of a handler's cursor."""
 
 
 def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Steps[None]:
@@ -28,8 +33,14 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
 
 def read_cursor(reader: _store.Reader, name: str) -> Cursor:
     """Read a saved cursor, or 0."""
+    row = read_row(reader, name)
+    return Cursor(0 if row is None else row.cursor)
+
+
+def read_row(reader: _store.Reader, name: str) -> CursorRow | None:
+    """Read the row of a saved cursor, if it exists."""
     (row,) = reader.get([cursor_key(name)])
-    return Cursor(0 if row is None else _store.decode_row(row, CursorRow).cursor)
+    return None if row is None else _store.decode_row(row, CursorRow)
 
 
 def delete_cursor(name: str) -> Steps[None]:

@@ -19,6 +19,7 @@ from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
 from journal._core import tombstones
 from journal._core.effects.ledger import row_keys
+from journal._core.log.cursors import HANDLER_PREFIX
 from journal._core.log.schemas import decode_envelope
 from journal._core.log.streams import FIRST_EPOCH, epoch_of
 from journal._format import job_index as keys, records
@@ -29,7 +30,7 @@ from journal._support.marks import mark_misuse
 from journal.errors import JobConflictError, JobNotFoundError
 from journal.values import JobInfo
 
-CURSOR_PREFIX: Final = "handler:"
+CURSOR_PREFIX: Final = HANDLER_PREFIX
 """Precedes a handler's name in the name of its saved cursor."""
 _KEYS_PER_READ: Final = 2_048
 """Bounds the size of one reply from a remote store."""

@@ -1,0 +1,110 @@
+"""The saved cursor of a running consumer.
+
+The cursor's row names the handle that advances it. That handle writes the row only if it is as the handle left it.
+`save_cursor` clears the owner, so it wins over a running consumer even if it saves the same position.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from journal import _store
+from journal._core.log.cursors import HANDLER_PREFIX, cursor_key, read_row
+from journal._core.requests import Context, Read, Steps
+from journal._core.validation import check_optional_stream
+from journal._format.records import ConsumerFailure, CursorRow
+
+
+class OwnedCursor:
+    """A saved cursor that this handle owns, or is waiting to own.
+
+    Attributes:
+        row: The row as this object last read or wrote it.
+        position: How far the consumer has got, which may not be saved yet.
+    """
+
+    def __init__(self, ctx: Context, name: str, stream: str | None) -> None:
+        self.key = cursor_key(name)
+        if name.startswith(HANDLER_PREFIX):
+            raise ValueError(f"cursor name {name!r} is reserved for a handler; choose one without {HANDLER_PREFIX!r}")
+        self.name = name
+        self.stream = check_optional_stream(stream)
+        self.row = CursorRow(0, self.stream, 0)
+        self.position = 0
+        self._ctx = ctx
+
+    def create(self, position: int) -> Steps[None]:
+        """Save the cursor without an owner, unless another process has just created it."""
+        yield from self._swap(None, CursorRow(position, self.stream, self._ctx.now()))
+
+    def claim(self) -> Steps[bool]:
+        """Try to become the owner, and return whether that succeeded."""
+        row = yield Read(self._read_if_free, is_long=True)
+        if row is None:
+            return False
+        self.row = replace(row, stream=self.stream, owner=self._ctx.store.owner)
+        self.position = row.cursor
+        return (yield from self._swap(row, self.row))
+
+    def release(self) -> Steps[None]:
+        """Save the position, and let another process take over although this handle stays open."""
+        row = yield Read(self.read)  # An interrupted commit may have changed it.
+        if row is not None and row.owner == self._ctx.store.owner:
+            yield from self._swap(row, replace(self._moved(row), owner=0))
+
+    def read(self, reader: _store.Reader) -> CursorRow | None:
+        """Read the cursor's row."""
+        return read_row(reader, self.name)
+
+    def check(self, reader: _store.Reader) -> None:
+        """Raise `CursorChangedError` if the row is not as this object left it."""
+        if self.read(reader) != self.row:
+            raise CursorChangedError
+
+    def save(self, failure: ConsumerFailure | None = None) -> Steps[None]:
+        """Save the position, and set or clear the failure. Raise `CursorChangedError` as `check` does."""
+        row = replace(self._moved(self.row), failure=failure)
+        if not (yield from self._swap(self.row, row)):
+            raise CursorChangedError
+        self.row = row
+
+    def failures(self) -> int:
+        """Return the number of rounds that have failed at the present position."""
+        failure = self._moved(self.row).failure
+        return failure.count if failure else 0
+
+    def _moved(self, row: CursorRow) -> CursorRow:
+        if self.position == row.cursor:
+            return row
+        return replace(row, cursor=self.position, at=self._ctx.now(), failure=None)
+
+    def _read_if_free(self, store: _store.Store) -> CursorRow | None:
+        row = self.read(store)
+        if row is None:  # Applying `start` again would skip events, or handle those from before the first start.
+            raise ValueError(f"cursor {self.name!r} was deleted while in use; stop its consumer before you delete it")
+        if row.stream not in (None, self.stream):
+            raise ValueError(f"cursor {self.name!r} belongs to stream {row.stream!r}; pass that, or use a new name")
+        return row if row.owner == store.owner or not is_running(store, row) else None
+
+    def _swap(self, old: CursorRow | None, new: CursorRow) -> Steps[bool]:
+        """Replace the row if it is still `old`, and return whether it was. Write nothing if the two are equal."""
+        if new == old:
+            return True
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            rows = [(self.key, _store.encode(new))] if self.read(reader) == old else []
+            # A cursor may have to advance before a full journal can be compacted.
+            return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
+
+        receipt: _store.Receipt = yield _store.Decision(decide)
+        return bool(receipt.write.rows)
+
+
+class CursorChangedError(Exception):
+    """Ends a round or a wait, because the cursor was saved from outside, deleted or taken over."""
+
+
+def is_running(store: _store.Store, row: CursorRow) -> bool:
+    """Return whether a cursor has an owner that has neither ended nor become silent."""
+    status = store.owner_status(row.owner) if row.owner else None
+    return status is not None and not status.is_silent
