@@ -22,7 +22,7 @@ from journal._format.packing import (
     encode as encode,
     pack_u64 as pack_u64,
 )
-from journal._format.records import LogRecord, OperationRecord, RestoredRow
+from journal._format.records import GAP_END_MIN, LogRecord, OperationRecord, RestoredRow
 from journal._format.tables import (
     CURSORS as CURSORS,
     DATA_TABLES as DATA_TABLES,
@@ -30,6 +30,7 @@ from journal._format.tables import (
     EFFECT_NAMES as EFFECT_NAMES,
     EFFECTS as EFFECTS,
     EPOCHS as EPOCHS,
+    GAPS as GAPS,
     HANDLERS as HANDLERS,
     IDENTITIES as IDENTITIES,
     INDEX_TABLES as INDEX_TABLES,
@@ -442,6 +443,14 @@ def read_restored(reader: Reader) -> RestoredRow | None:
     """Return the mark of a restored journal, or `None` if the journal is an original."""
     (row,) = reader.get([RESTORED_KEY])
     return None if row is None else decode_row(row, RestoredRow)
+
+
+def count_records(reader: Reader, through: int) -> int:
+    """Return how many records were committed up to the one at a position. Each readable gap counts as one."""
+    if through < GAP_END_MIN:
+        return through
+    rows = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))
+    return through - sum(row.position - row.record.first for row in rows if row.problem is None)
 
 
 def operation_json(position: int, record: OperationRecord) -> bytes:

@@ -390,7 +390,8 @@ class Journal(JournalBase):
             limit: The maximum number of operations.
 
         Raises:
-            InvalidCursorError: `after` is negative or beyond the last record. This is raised before iteration starts.
+            InvalidCursorError: `after` is negative, beyond the last record, or lost in a restore. This is raised before
+                iteration starts, or later if a failover loses an operation that was already yielded.
             CompactedCursorError: `compact` has deleted an operation that the read would include.
             InvalidOperationError: The next operation does not fit the type that you passed to `journal.open`.
             CorruptRecordError: The next operation is corrupt.
@@ -826,9 +827,8 @@ class Journal(JournalBase):
         result's `stopped`.
 
         Args:
-            from_cursor: The result of the previous call, or 0 to start at the beginning. While a restore is not
-                confirmed, a cursor beyond the end of the backup is moved back to that end, and `limit` is then ignored.
-                After the confirmation, such a cursor must be one that the journal has returned, as from `cursor`.
+            from_cursor: The result of the previous call, or 0 to start at the beginning. If a restore has lost the
+                cursor, the call continues from the end of the backup.
             intents: Takes a `Committed` operation and returns an `Intent` for each of its effects, in order. It may be
                 called before the effects of up to 256 earlier operations have run, so it must depend only on the
                 operation. If an `Intent` needs the result of an earlier effect, write `intents` as a generator, which
@@ -849,11 +849,10 @@ class Journal(JournalBase):
                 effects.
             limit: The maximum number of operations.
             progress: Called with the current cursor and the number of the journal's last record, at most ten times a
-                second and once at the end.
+                second and once at the end. Neither is a count, because positions jump after a restore.
 
         Raises:
-            InvalidCursorError: `from_cursor` is negative, is beyond the last record and not moved back, or is a plain
-                integer that may be from before a confirmed restore.
+            InvalidCursorError: `from_cursor` is negative or beyond the last record.
             CompactedCursorError: `compact` has deleted an operation after `from_cursor`.
             Exception: Raised by `intents` or by an `on_*` function. The earlier operations have been completed.
         """
@@ -984,7 +983,7 @@ class Journal(JournalBase):
         If `consume` is running under this name, it continues from the new cursor without waiting for its next retry.
 
         Raises:
-            InvalidCursorError: `cursor` is negative or beyond the last record.
+            InvalidCursorError: `cursor` is negative, beyond the last record, or lost in a restore.
             CompactedCursorError: `compact` has already deleted an event after `cursor`.
         """
         self._run(cursors.save_cursor(self._ctx, name, cursor, stream))
@@ -1041,6 +1040,7 @@ class Journal(JournalBase):
         Raises:
             InvalidCompactionError: The stream is unknown, `through` is negative or beyond the last record, or a saved
                 cursor, an effect or a reducer still needs one of the operations.
+            InvalidCursorError: `through` was lost in a restore.
         """
         return self._run(
             compaction.compact(self._ctx, self._handle.hooks, stream, through, past_cursors, past_effects, past_state)

@@ -201,6 +201,25 @@ class PrunedRecord(Stored, frozen=True, tag=6):
     attempts: int = 0
 
 
+GAP_END_MIN: Final = 10**15
+"""Every gap ends after this position, the year 2001 in microseconds. A log with a lower head has no gap."""
+
+
+class GapRecord(Stored, frozen=True, tag=22):
+    """Takes up the positions that the records lost in a restore may have had, so that none is used twice.
+
+    Attributes:
+        first: The position after the previous record.
+        last: The gap's own position. A cursor from `first` to just before `last` is *lost*.
+        backup_head: The last position that survived. It is `first - 1`, unless version 0.4 wrote after the restore.
+    """
+
+    first: int
+    last: int
+    at: int
+    backup_head: int
+
+
 class ExpiredId(Stored, frozen=True, tag=1):
     """The tombstone of an operation that retention has deleted. The other fields are those of that operation.
 
@@ -623,7 +642,7 @@ AppRecord = (
     JobRecord | CallRecord | MessageRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
 )
 StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
-LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | TombstoneRecord | AppRecord
+LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | GapRecord | TombstoneRecord | AppRecord
 
 
 KINDS: Final[dict[type[LogRecord], str]] = {
@@ -634,6 +653,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     ResetRecord: "reset",
     ReplicaRecord: "replica",
     PrunedRecord: "pruned",
+    GapRecord: "gap",
     TombstoneRecord: "tombstones",
     JobRecord: "durability/job",
     CallRecord: "durability/call",
@@ -665,8 +685,17 @@ def is_erased(record: LogRecord) -> bool:
 
 
 def first_position(position: int, record: object) -> int:
-    """Return the first position that a record covers. Only a `PrunedRecord` can cover more than its own."""
-    return record.first if isinstance(record, PrunedRecord) else position
+    """Return the first position that a record covers. Only a pruned record or a gap covers more than its own."""
+    return record.first if isinstance(record, PrunedRecord | GapRecord) else position
+
+
+def unreadable_positions(after: int, before: int) -> range:
+    """Return the positions to report as corrupt, if no record between two positions can be read.
+
+    If a gap may be among those records, the positions are too many to list, and the last one stands for all of them.
+    """
+    positions = range(after + 1, before)
+    return positions[-1:] if before > GAP_END_MIN else positions
 
 
 def kind_of(record: LogRecord) -> str:
@@ -721,6 +750,11 @@ class RestoredRow(Stored, frozen=True):
     at: int
     confirmed_at: int = 0
     confirmed_head: int = 0
+
+    def lacks_gap(self, head: int) -> bool:
+        """Return whether a log that ends at `head` needs a `GapRecord` before anything else is written."""
+        is_unconfirmed_in_format_5 = not self.confirmed_at and head < GAP_END_MIN
+        return head == self.head or is_unconfirmed_in_format_5
 
 
 class ConsumerFailure(Stored, frozen=True):

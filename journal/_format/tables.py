@@ -23,6 +23,7 @@ from journal._format.records import (
     EffectEntry,
     ExpiredId,
     ExpiredKey,
+    GapRecord,
     LogRecord,
     OperationRecord,
     ReplicaRecord,
@@ -57,6 +58,7 @@ EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
 STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
 PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
+GAPS: Final = b"\x6a"  # last position of a gap -> GapRecord
 OPEN: Final = b"\x70"  # key -> the last event, while the intent is open
 
 DATA_TABLES: Final = {
@@ -85,6 +87,7 @@ INDEX_TABLES: Final = {
     REPLICAS: "replicas",
     STREAMS: "streams",
     PRUNED: "pruned",
+    GAPS: "gaps",
     OPEN: "open",
 }
 
@@ -160,6 +163,8 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         oldest = record.tombstones[0]
         by_time = TOMBSTONES + pack_u64(TIME_MAX - oldest.finished_at) + digest(tombstone_key(oldest))
         return (*map(tombstone_key, record.tombstones), by_time)
+    if isinstance(record, GapRecord):
+        return (GAPS + pack_u64(record.last),)
     return () if record.key is None else (PRUNED + record.key,)
 
 

@@ -318,10 +318,12 @@ class Handle:
         """Return the journal's counts and sizes. See `Journal.stats`."""
         count = self.store.count
         map_bytes, used_bytes, file_bytes = self.store.sizes()
+        head = self.store.head()
         return Stats(
             journal_id=self.store.journal_id,
             format_version=records.FORMAT_VERSION,
-            head=self.store.head(),
+            head=head,
+            records=_store.count_records(self.store, head),
             operations=count(_store.IDENTITIES),
             streams=count(_store.STREAMS),
             effects=count(_store.EFFECTS) + count(_store.OPEN) - count(phase_prefix(records.CLEARED)),

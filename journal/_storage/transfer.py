@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from journal._format.records import Header, MoveRow
 from journal._storage.verify import PAGE_ROWS, LogItem
-from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Row, checked, prefix_end
+from journal._store import DATA_TABLES, INDEX_TABLES, META, WORKERS, Reader, Row, checked, count_records, prefix_end
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from journal.values import Finding
 
@@ -25,14 +25,12 @@ LOCAL_KEYS: Final = (META + b"journal", MOVE_KEY)
 TABLES: Final = sorted({*DATA_TABLES, *INDEX_TABLES} - {WORKERS})
 
 Progress = Callable[[str, int | None], AbstractContextManager[Callable[[int], None]]]
-"""`progress(step name, last position or None)` returns a context manager that provides `report(position)`."""
+"""`progress(step name, number of records or None)` returns a context manager that provides `report(count)`."""
 
 
-class Source(Protocol):
-    """The methods with which a journal is read to copy it. `Reader` documents the first two."""
+class Source(Reader, Protocol):
+    """The methods with which a journal is read to copy it."""
 
-    def head(self) -> int: ...
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]: ...
     def log_pages(self) -> Iterator[list[LogItem]]:
         """Yield the whole log."""
 
@@ -96,7 +94,8 @@ def _copy_log(source: Source, target: Target, on_progress: Callable[[int], None]
             if isinstance(record, str):
                 raise CorruptRecordError(position, record)
         target.put_log(after, page)
-        on_progress(after := page[-1][0])
+        after = page[-1][0]
+        on_progress(count_records(source, after))
         if after >= head:
             break
     target.put_log(after, [])
@@ -120,11 +119,13 @@ def move(source: Endpoint, destination: Endpoint, progress: Progress) -> int:
         target = destination.receive(header, MoveRow("incoming", token, source.location))
         with progress("verifying the source", None):
             _require_valid(source)
-        with source.read() as reader, progress("copying", reader.head()) as on_progress:
+        with source.read() as reader, progress("copying", count_records(reader, reader.head())) as on_progress:
             _copy_log(reader, target, on_progress)
         source.seal(MoveRow("sealed", token, destination.location))
-    with source.read() as reader, progress("copying changes", head := reader.head()) as on_progress:
-        copy(reader, target, on_progress)
+    with source.read() as reader:
+        head = reader.head()
+        with progress("copying changes", count_records(reader, head)) as on_progress:
+            copy(reader, target, on_progress)
     with progress("verifying the copy", None):
         _require_valid(destination)
     destination.activate(MoveRow("active", token, source.location))

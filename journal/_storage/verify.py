@@ -93,8 +93,9 @@ class Verifier(ABC):
                     self._dropped |= {} if records.is_erased(record) else {record.stream: position}
                 elif _store.digest(record.payload) != record.payload_hash:
                     yield Finding("log", position, "its payload does not match its hash")
-            elif kind is records.PrunedRecord and record.first != last + 1:
-                yield Finding("log", position, f"its pruned range starts at {record.first} instead of {last + 1}")
+            elif kind in (records.PrunedRecord, records.GapRecord) and record.first != last + 1:
+                problem = f"its {records.kind_of(record)} range starts at {record.first} instead of {last + 1}"
+                yield Finding("log", position, problem)
             elif kind is records.CompactionRecord and self._dropped.get(record.stream, 0) <= record.through:
                 self._dropped.pop(record.stream, None)
             if link and not follows(link, position, record, body, stored):

@@ -11,6 +11,7 @@ import ast
 import gzip
 import re
 import zlib
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
@@ -190,7 +191,7 @@ def logs(
         found, first, last = False, min(lines), max(lines)
         if not as_json and (first > 1 or last < j.head()):
             common.warn(f"the logs cover only positions {first} to {last} of {j.head()}; the others are not checked")
-        with progress("comparing", last - first + 1, hidden=as_json) as on_progress:
+        with progress("comparing", len(lines), hidden=as_json) as on_progress:
             for discrepancy in discrepancies(j, lines, on_progress):
                 found = True
                 common.print_item(discrepancy, str(discrepancy), as_json)
@@ -201,15 +202,19 @@ def discrepancies(
     j: Journal, lines: Mapping[int, list[Line]], on_progress: Callable[[int], None]
 ) -> Iterator[Discrepancy]:
     """Yield the differences between the journal and `lines`, which are grouped by position."""
-    head, first, last = j.head(), min(lines), max(lines)
+    positions = sorted(lines)
+    head, first, last = j.head(), positions[0], positions[-1]
     info_events = _COMMIT_EVENTS - {EVENTS[phase] for phase in _WARNING_PHASES}
     has_info = any(
         line.event in info_events and "error" not in line.fields for found in lines.values() for line in found
     )
     for entry in j.log(after=max(0, min(first - 1, head))):
+        if entry.kind == "gap":
+            lost = [position for position in positions if entry.fields["first"] <= position < entry.position]
+            yield from _without_record(lines, lost, "it was lost in a restore")
         if entry.position > last:
             break
-        on_progress(entry.position - first + 1)
+        on_progress(bisect_right(positions, entry.position))
         fields = entry.fields
         expected = _event_of(entry)
         matching = lines.get(entry.position, [])
@@ -219,9 +224,14 @@ def discrepancies(
         is_warning = fields.get("phase") in _WARNING_PHASES or (fields.get("error") and not fields.get("is_due"))
         if expected and (has_info or is_warning) and all(line.event != expected for line in matching):
             yield Discrepancy(entry.position, f"missing log line {expected} for {_subject_of(entry)}")
-    for position in sorted(position for position in lines if not 1 <= position <= head):
+    outside = [position for position in positions if not 1 <= position <= head]
+    yield from _without_record(lines, outside, f"the journal ends at position {head}")
+
+
+def _without_record(lines: Mapping[int, list[Line]], positions: list[int], reason: str) -> Iterator[Discrepancy]:
+    for position in positions:
         for line in lines[position]:
-            yield Discrepancy(position, f"no such record; the journal ends at position {head}", line.path, line.number)
+            yield Discrepancy(position, f"no such record; {reason}", line.path, line.number)
 
 
 def _event_of(entry: LogEntry) -> str | None:

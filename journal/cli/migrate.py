@@ -37,9 +37,20 @@ def migrate(
         result = "already has"
     elif before:
         result = f"was migrated from format {before} to"
+        _warn_of_reused_positions(path)
     else:
         result = "was created with"
     common.print_report(f"{path} {result} format {FORMAT_VERSION}", as_json, before=before, after=FORMAT_VERSION)
+
+
+def _warn_of_reused_positions(path: str) -> None:
+    with common.open_journal(path) as j:
+        restored = j.restored()
+        if restored is not None and j.head() > restored.head:
+            common.warn(
+                "version 0.4 has reused positions after a restore; if a cursor that you keep outside the journal is from "
+                f"before that restore and is greater than {restored.head}, set it back to {restored.head}"
+            )
 
 
 def _print_script(path: str, *, as_json: bool) -> None:

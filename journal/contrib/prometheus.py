@@ -33,7 +33,7 @@ _PROBE_SECONDS: Final = 3
 """How long a database may take to answer. A read retries for much longer, and Prometheus gives up after 10 seconds."""
 
 _METRICS: Final = (
-    (CounterMetricFamily, "journal_records", "head", "Records committed to the log."),
+    (CounterMetricFamily, "journal_records", "records", "Records committed to the log."),
     (GaugeMetricFamily, "journal_operations", "operations", "Operations that retention has not forgotten."),
     (GaugeMetricFamily, "journal_streams", "streams", "Streams."),
     (GaugeMetricFamily, "journal_effects", "effects", "Recorded effects in any phase."),

@@ -29,6 +29,8 @@ class Cursor(int):
 
     The journal numbers its records from 1. A cursor is the number of the last record that you have handled, or 0 at the
     start. To continue from there, pass it to `Journal.recover`, or to `Journal.read` as `after`.
+
+    A cursor is not a count. The numbers jump to more than 10**15 after a restore, so store it as a 64-bit integer.
     """
 
     __slots__ = ()
@@ -336,6 +338,7 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
             - `durability/call`, `durability/event`: a call of an effect, step or wait, or a value delivered to a job.
             - Other `durability/...` kinds: an app's submissions, labels, pauses, schedules and limits.
             - `compaction`, `reset`, `pruned`, `tombstones`: a note that old records were deleted or hidden.
+            - `gap`: the numbers from `first` to its own were skipped after a restore.
             - `replica`: the first use of a `replica` name in `Journal.append`.
             - `corrupt`: a record that cannot be read.
         at: When it was stored, in nanoseconds since the Unix epoch.
@@ -562,6 +565,7 @@ class Stats(msgspec.Struct, _Response, frozen=True):
         pruned: The effects whose records were deleted to save space, but whose keys are remembered.
         outbox_waiting: The events from `Journal.enqueue` or `connection=` that wait to be moved into the journal.
         outbox_refused: The events from `Journal.enqueue` or `connection=` that the journal rejected.
+        records: The records that were ever committed. Unlike `head`, it does not jump after a restore.
     """
 
     journal_id: str
@@ -582,3 +586,4 @@ class Stats(msgspec.Struct, _Response, frozen=True):
     pruned: int
     outbox_waiting: int
     outbox_refused: int
+    records: int

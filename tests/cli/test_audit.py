@@ -59,6 +59,21 @@ def test_log_of_expired_jobs_matches_and_the_journal_exports(tmp_path: Path) -> 
         assert run(*command, path).exit_code == 0
 
 
+@pytest.mark.parametrize("later_events", [0, 1])
+def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, later_events: int) -> None:
+    backup, log = tmp_path / "backup", tmp_path / "log.jsonl"
+    with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
+        j.append("s", 1, op_id="kept")
+        j.backup(backup)
+        j.append("s", 1, op_id="lost")
+    with journal.open(backup, logger=json_logger(log)) as j:
+        j.append_all("s", [("new", 1)] * later_events)
+
+    (found,) = run_json("audit", "logs", backup, log)
+
+    assert (found["position"], found["problem"]) == (2, "no such record; it was lost in a restore")
+
+
 def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
     path, log = logged
     lines = log.read_text().splitlines(keepends=True)

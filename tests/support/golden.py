@@ -110,6 +110,15 @@ def retention_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 
 
+def gap_rows(directory: Path) -> dict[str, str]:
+    """Open the backup of a new journal, and return its indexes and its log."""
+    with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original") as j:
+        j.backup(directory / "copy")
+    with patch("time.time_ns", lambda: START):
+        journal.open(directory / "copy", clock=lambda: START, logger=RecordingLogger()).close()
+    return {key: value for key, value in hex_rows(directory / "copy").items() if key >= STEPS.hex()}
+
+
 def hex_rows(directory: Path) -> dict[str, str]:
     return {key.hex(): value.hex() for key, value in read_rows(directory).items()}
 
@@ -127,3 +136,5 @@ if __name__ == "__main__":
         (DATA / "replica-rows.json").write_text(json.dumps(replica_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "retention-rows.json").write_text(json.dumps(retention_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "gap-rows.json").write_text(json.dumps(gap_rows(Path(name)), indent=1) + "\n")

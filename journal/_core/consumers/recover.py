@@ -21,7 +21,7 @@ from journal._core.effects.calls import EffectCall, Progress, new_call
 from journal._core.log import outbox, reading
 from journal._core.log.cursors import read_row
 from journal._core.log.hooks import Hooks
-from journal._core.log.restores import last_restore, may_have_lost
+from journal._core.log.restores import last_restore, may_have_lost, surviving_cursor
 from journal._core.log.streams import check_cursor
 from journal._core.validation import (
     check_choice,
@@ -108,17 +108,12 @@ class JournalSource:
 
     def seek(self, hooks: Hooks, from_cursor: int) -> requests.Steps[int]:
         """Choose the operations to walk, up to the present end of the log. Return the cursor before the first."""
-        cursor = int(from_cursor)
         stream, limit = self._options.stream, self._options.limit
         self._head = yield requests.Read(reading.head)  # This comes first, because it may reveal a failover.
-        mark = self._restore = yield from last_restore(self._ctx)
-        # If a cursor is from before the restore, other operations have taken its positions after the end of the backup.
-        if mark is not None and cursor > mark.head:
-            if not mark.confirmed_at:
-                cursor = mark.head
-                limit = None  # With a limit, no call would get any further.
-            elif not isinstance(from_cursor, Cursor | Settled):  # A plain integer may be from any copy.
-                raise errors.InvalidCursorError(cursor, int(self._head), mark.head)
+        self._restore = yield from last_restore(self._ctx)
+        cursor = int(from_cursor)
+        if self._restore is not None:
+            cursor = yield requests.Read(partial(surviving_cursor, cursor=cursor, head=self._head))
         self._pages = reading.operation_pages(self._ctx.store, hooks.schema, stream, cursor, limit)
         yield requests.Read(partial(check_cursor, stream=stream, cursor=cursor, head=self._head))
         return cursor
@@ -128,6 +123,8 @@ class JournalSource:
             raise self._read_error
         try:
             page: list[Committed] = yield requests.Read(lambda _: next(self._pages, []), is_long=True)
+        except errors.InvalidCursorError:  # A failover has lost the rest. The next recovery continues after the gap.
+            return []
         except Exception as error:
             self._read_error = error
             raise

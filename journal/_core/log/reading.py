@@ -16,10 +16,11 @@ from typing import Final
 from journal import _store
 from journal._core.log import outbox, streams as log_streams
 from journal._core.log.hooks import Hooks
+from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int, check_limit, check_optional_stream, check_stream
-from journal._format.records import PrunedRecord, is_erased
+from journal._format.records import GAP_END_MIN, PrunedRecord, is_erased
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor
@@ -60,9 +61,13 @@ def wait(ctx: Context, hooks: Hooks, after: int, timeout: Duration | None) -> St
 
 def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int) -> Steps[list[Committed]]:
     """Return the first page of operations after a position. If there is none yet, wait for one."""
+    cursor = after  # A failover concerns the caller only if it loses this, not the records that are passed over.
     while True:
         seen = yield from wait(ctx, hooks, after, None)
         page: list[Committed] = yield Read(partial(_first_page, hooks.schema, stream, after), is_long=True)
+        reached = page[-1].position if page else seen
+        if reached > GAP_END_MIN:
+            yield Read(partial(check_not_lost, cursor=cursor, head=reached))
         if page:
             return page
         after = seen
@@ -112,7 +117,16 @@ def operation_pages(
 ) -> Iterator[list[Committed]]:
     """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
     stream, after = check_range(stream, after)
-    return _operation_pages(reader, schema, stream, after, check_limit(limit))
+    pages = _operation_pages(reader, schema, stream, after, check_limit(limit))
+    return _unless_lost(reader, pages, after)
+
+
+def _unless_lost(reader: _store.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:
+    """Yield pages, but raise `InvalidCursorError` if a failover has meanwhile lost the end of the previous one."""
+    for page in pages:
+        check_not_lost(reader, cursor, page[-1].position)
+        cursor = page[-1].position
+        yield page
 
 
 def _operation_pages(

@@ -1,18 +1,38 @@
-"""Decides which operations and jobs may have made attempts that a restore has lost."""
+"""Decides which cursors a restore has lost, and which operations and jobs may have made attempts that it has lost."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from journal._core.requests import Context, Read, Steps
-from journal._format.records import RestoredRow
-from journal._store import TIME_MAX, read_restored
+from journal._format.records import GAP_END_MIN, GapRecord, RestoredRow
+from journal._store import GAPS, TIME_MAX, Reader, pack_u64, prefix_end, read_restored, scan_valid
+from journal.errors import InvalidCursorError
 
 BEFORE_RESTORE: Final = -1
 """The `root` of a job that may have run before a restore, although its operation reached the log after the confirmation.
 
 Its descendants inherit it. It is before every position, so they all look up their effects.
 """
+
+
+def surviving_cursor(reader: Reader, cursor: int, head: int) -> int:
+    """Return `cursor`, or the end of the backup if a restore has lost it. Gaps after `head` may be ignored."""
+    if cursor > head:  # A copy gets its gap only when it is first opened for writing.
+        mark = read_restored(reader)
+        return mark.head if mark is not None and mark.lacks_gap(head) else cursor
+    if head < GAP_END_MIN or not 0 < cursor < head:
+        return cursor
+    later_rows = scan_valid(reader, GAPS + pack_u64(cursor + 1), prefix_end(GAPS), page=1)
+    gap: GapRecord | None = next((row.record for row in later_rows), None)
+    return gap.backup_head if gap is not None and gap.first <= cursor else cursor
+
+
+def check_not_lost(reader: Reader, cursor: int, head: int) -> None:
+    """Raise `InvalidCursorError` if a restore has lost a cursor. Gaps after `head` may be ignored."""
+    surviving = surviving_cursor(reader, cursor, head)
+    if surviving != cursor:
+        raise InvalidCursorError(int(cursor), reader.head(), surviving)
 
 
 def last_restore(ctx: Context) -> Steps[RestoredRow | None]:

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from journal._core.log.restores import check_not_lost
 from journal._core.validation import check_int
 from journal._format.records import CompactionRecord, ResetRecord
 from journal._store import EPOCHS, STREAMS, Reader, Row, checked, scan_all
@@ -79,13 +80,20 @@ def check_in_log(reader: Reader, cursor: int, head: int | None = None) -> int:
     if head is None:
         head = reader.head()
     if not 0 <= cursor <= head:
+        check_not_lost(reader, cursor, head)
         raise InvalidCursorError(cursor, head)
     return head
 
 
 def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | None = None) -> None:
-    """Act like `check_in_log`, and raise `CompactedCursorError` if an operation after the cursor was compacted."""
-    check_in_log(reader, cursor, head)
+    """Raise unless reading can continue from a cursor.
+
+    Raises:
+        InvalidCursorError: The cursor is outside the log, or a restore has lost it.
+        CompactedCursorError: An operation after the cursor was compacted.
+    """
+    head = check_in_log(reader, cursor, head)
+    check_not_lost(reader, cursor, head)
     epochs = _read_epochs(reader, stream)
     if any(cursor < epoch.last_dropped for epoch in epochs):
         raise CompactedCursorError(int(cursor), max(epoch.floor for epoch in epochs), stream)

@@ -18,6 +18,7 @@ from journal._core import tombstones
 from journal._core.history import operation_in_key
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
+from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.log.snapshots import Projector, read_snapshot
 from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
@@ -77,6 +78,7 @@ class _Compaction(msgspec.Struct, frozen=True):
         if not 0 <= self.through <= head:
             reason = f"position {self.through} is outside the log; pass a position from 0 to {head}"
             raise InvalidCompactionError(self.stream, reason)
+        check_not_lost(reader, self.through, head)
         last = reader.last_operation(self.stream, self.through)
         return epoch, last if last > epoch.floor else 0
 

@@ -28,6 +28,7 @@ _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     records.ResetRecord: ("stream", "epoch"),
     records.ReplicaRecord: ("stream", "replica", "actor"),
     records.PrunedRecord: ("first",),
+    records.GapRecord: ("first", "backup_head"),
 }
 
 JOB_EVENTS: Final = {

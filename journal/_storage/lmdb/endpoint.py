@@ -98,6 +98,7 @@ def migrate_directory(directory: str) -> int:
 
 class _MovingStore(LmdbStore):
     allows_move = True
+    appends_gap = False
 
     def inspect(self) -> tuple[Header, MoveRow | None]:
         (row,) = self.get([MOVE_KEY])

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from journal import _store
-from journal._format.records import first_position
+from journal._format.records import first_position, unreadable_positions
 from journal._storage.lmdb import format as lmdb_format
 from journal.errors import CorruptRecordError
 
@@ -206,13 +206,13 @@ class Snapshot(msgspec.Struct):
             position = lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE
             if position != after + 1:
                 first = first_position(position, lmdb_format.decode_value(value))
-                page.update(dict.fromkeys(range(after + 1, first)[: limit - len(page)], problem))
+                page.update(dict.fromkeys(unreadable_positions(after, first)[: limit - len(page)], problem))
             if len(page) >= limit:
                 return page
             page[position] = value
             after, problem = position, _store.MISSING
         if problem is lmdb_format.BAD_CHECKSUM:
-            page.update(dict.fromkeys(range(after + 1, self.head() + 1)[: limit - len(page)], problem))
+            page.update(dict.fromkeys(unreadable_positions(after, self.head() + 1)[: limit - len(page)], problem))
         return page
 
     def rows(self, start: bytes, end: bytes, limit: int) -> list[Item]:

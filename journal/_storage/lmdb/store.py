@@ -9,6 +9,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import BinaryIO, Final, cast
 
@@ -17,6 +18,7 @@ import lmdb
 from journal import _store
 from journal._format.chain import first_link
 from journal._format.records import FORMAT_VERSION, Header, MoveRow, RestoredRow
+from journal._storage.gaps import decide_gap
 from journal._storage.lmdb import backup, fork, locking, owners, pages, paths, vacuum, verify
 from journal._storage.lmdb.environment import Environment, SharedEnvironment, open_private
 from journal._storage.lmdb.format import HEADER_KEY, decode_header, log_key, with_checksum
@@ -40,6 +42,7 @@ class LmdbStore(_store.Store):
 
     restored_at = 0
     allows_move = False  # whether a sealed or incoming journal can be opened
+    appends_gap = True  # whether opening a restored copy for writing appends its gap
     oldest_format = FORMAT_VERSION
     # Every public call reads this, and `attrgetter` runs no Python code.
     closed_reason = cast("str | None", property(attrgetter("_environment.closed_reason")))
@@ -101,11 +104,13 @@ class LmdbStore(_store.Store):
         except (CorruptRecordError, lmdb.Error) as error:
             raise paths.unsupported(directory, "a corrupt header") from error
         self.journal_id = decode_header(directory, self._header, self.oldest_format).journal_id
+        mark = None
         try:
             moved, row = self.get([MOVE_KEY, _store.RESTORED_KEY])
             if moved and not self.allows_move:
                 check_usable(directory, _store.decode_row(moved, MoveRow))
-            self.is_restored = row is not None and not _store.decode_row(row, RestoredRow).confirmed_at
+            mark = _store.decode_row(row, RestoredRow) if row else None
+            self.is_restored = mark is not None and not mark.confirmed_at
         except CorruptRecordError:
             self.is_restored = True
         if not environment.readonly:
@@ -113,6 +118,14 @@ class LmdbStore(_store.Store):
             self._lock = locking.WriterLock(directory, environment.descriptors[paths.WRITER_LOCK_FILE])
             self._headroom = Headroom(environment)
             self.owner, self._process = owners.claim(environment.descriptors[paths.OWNERS_FILE])
+            if self.appends_gap and mark is not None and mark.lacks_gap(self.head()):
+                self._append_gap(mark)
+
+    def _append_gap(self, mark: RestoredRow) -> None:
+        pending = _store.Pending(_store.Decision(partial(decide_gap, mark, self._clock())))
+        self.commit(lambda: [pending], time.monotonic() + self._wait_timeout)
+        if isinstance(pending.result, BaseException):
+            raise pending.result
 
     def head(self) -> int:
         """Return the last position of the log."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from journal import _store
 from journal._format.chain import chain
-from journal._format.records import OperationRecord
+from journal._format.records import GapRecord, OperationRecord
 from journal._format.tables import index_changes
 from journal._storage.lmdb import format as lmdb_format, ranges
 from journal._storage.lmdb.reader import Item, Snapshot
@@ -121,6 +121,8 @@ class Batch(msgspec.Struct):
                     range_start = 0
             else:
                 body = _store.encode(record)
+                if type(record) is GapRecord:  # It is alone in its write.
+                    position = head = record.last
             numbered.append((position, record))
             link = chain(link, position, record, body)
             key = lmdb_format.log_key(position)

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from journal._format.records import PrunedRecord, first_position
+from journal._format.records import PrunedRecord, first_position, unreadable_positions
 from journal._storage.postgres import binary
 from journal._storage.postgres.format import PackedRow, load_row
 from journal._store import (
@@ -60,7 +60,7 @@ class QueryReader:
     def read_log(self, after: int, limit: int) -> list[Row]:
         rows = []
         for row in map(load_row, self.fetch(encode_query("log", position=after, count=limit), [(b"", b"\xff")])):
-            missing = range(after + 1, first_position(row.position, row.record))
+            missing = unreadable_positions(after, first_position(row.position, row.record))
             rows += [Row(b"", position, problem=MISSING) for position in missing[:limit]]
             rows.append(row)
             after = row.position

@@ -82,7 +82,11 @@ class PostgresStore(QueryReader, Store):
             # With one connection for commits and one for heartbeats, a handle uses at most four.
             self._reads = SharedReads(self.session, READ)
             self._unconfirmed_reads = SharedReads(self.session, READ_UNCONFIRMED)
-            self.session.is_restored = read_restored(self) is not None
+            mark = read_restored(self)
+            self.session.is_restored = mark is not None
+            if not readonly and mark is not None and mark.lacks_gap(head := self.head()):
+                client.call(MANAGE, b"append_gap", to_jsonb({"head": head, "backup_head": mark.head}))
+                self.head()  # The witness must include the gap.
             with client.public_errors():
                 client.retry(self._heartbeat.send)
         except BaseException:

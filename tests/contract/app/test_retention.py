@@ -99,7 +99,9 @@ class Shop:
 
     def kinds(self) -> Counter[str]:
         """Count the records that are left, by kind."""
-        return Counter(e.kind.removeprefix("durability/") for e in self.app.journal.log() if e.kind != "pruned")
+        return Counter(
+            e.kind.removeprefix("durability/") for e in self.app.journal.log() if e.kind not in ("pruned", "gap")
+        )
 
 
 OpenShop = Callable[..., Shop]

@@ -77,15 +77,16 @@ def inspect_journal(workspace: Workspace) -> State:
 
 
 def inspect_copy(path: str) -> tuple[int, list[str], list[str], bool]:
-    """Return a copy's head, operation IDs and findings, and whether it is marked as restored."""
+    """Return a copy's head before its gap, its operation IDs and findings, and whether it is marked as restored."""
     with journal.open(path, operation=Delivery, create=False) as j:
         restored = j.restored()
         operations = [committed.op_id for committed in j.read()]
+        (gap,) = (entry for entry in j.log() if entry.kind == "gap")
         return (
-            int(j.head()),
+            gap.fields["backup_head"],
             operations,
             [repr(one) for one in j.verify()],
-            restored is not None and restored.head == j.head(),
+            restored is not None and restored.head == gap.fields["first"] - 1,
         )
 
 
@@ -134,6 +135,38 @@ def test_crash_during_backup_or_restore_leaves_no_partial_copy(
         assert processes.run(inspect_journal, killed) == before
 
     crash_at_each_point(processes, workspace, act, "files", check, points_min=21)
+
+
+def open_copy(workspace: Workspace, injector: CrashInjector) -> None:
+    with injector.armed():
+        journal.open(path_in(workspace, BACKUP)).close()
+
+
+def test_crash_while_a_copy_is_first_opened_leaves_one_gap(processes: Processes, workspace: Workspace) -> None:
+    workspace.open().close()
+    processes.run(back_up, workspace, CrashInjector(NEVER))
+
+    def check(killed: Workspace, _: int) -> None:
+        assert processes.run(inspect_copy, str(path_in(killed, BACKUP))) == (0, [], [], True)
+
+    crash_at_each_point(processes, workspace, open_copy, "commits", check, points_min=2)
+
+
+def open_without_space(path: pathlib.Path) -> None:
+    journal.open(path, readonly=True).close()  # This creates the lock file.
+    size = (path / paths.DATA_FILE).stat().st_size
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, size))
+    with pytest.raises(journal.errors.JournalFullError):
+        journal.open(path)
+
+
+def test_copy_cannot_be_written_until_its_gap_fits_on_the_disk(processes: Processes, workspace: Workspace) -> None:
+    workspace.open().close()
+    processes.run(back_up, workspace, CrashInjector(NEVER))
+
+    processes.run(open_without_space, path_in(workspace, BACKUP))
+
+    assert processes.run(inspect_copy, str(path_in(workspace, BACKUP))) == (0, [], [], True)
 
 
 def settle_all(workspace: Workspace, path: str) -> tuple[int, str | None]:

@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from journal import Committed, Intent
 from journal._runtime.handle import import_postgres
-from journal.errors import JournalClosedError
+from journal.errors import InvalidCursorError, JournalClosedError
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Open, wait_for_row
 from tests.faults.postgres.network import Proxy
+from tests.support.cursors import append, check_lost, check_valid
 from tests.support.journals import leave_open, phases
 from tests.support.postgres import Cluster, run, sql
 from tests.support.provider import FileProvider
@@ -100,6 +102,38 @@ def test_lost_history_is_detected_and_repeats_no_effect(
     assert list(j.verify()) == []
     with pytest.raises(JournalClosedError, match="lost commits"):
         list(reader.log(after=cursor))
+
+
+def test_no_cursor_skips_an_event_after_a_failover(
+    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open
+) -> None:
+    j = open_journal(proxy.url)
+    kept = append(j, "kept")
+    j.save_cursor("saved", kept)
+    restore = copy_server("replica")
+    j.append_all("s", [(f"lost {number}", {}) for number in range(600)])  # more than two pages
+    lost = j.recover(intents=lambda _: [])
+    j.save_cursor("saved", lost)
+    reading, following = j.read(), j.follow(after=lost)
+    next(reading)
+    unaffected = BackgroundCall(lambda: next(j.follow("other", after=kept)))
+
+    def intents(committed: Committed) -> list[Intent]:
+        if committed.op_id == "lost 0":
+            restore()
+            append(j, "new")
+        return []
+
+    interrupted = j.recover(intents=intents)
+
+    for events in (reading, following):
+        with pytest.raises(InvalidCursorError, match="was lost"):
+            list(events)
+    for cursor in (lost, int(lost), interrupted):
+        check_lost(j, cursor, backup_head=kept, unread=["new"])
+    check_valid(j, j.cursor("saved"), unread=["new"])
+    j.append("other", {}, op_id="first")
+    assert unaffected.result().op_id == "first"
 
 
 def test_success_is_recorded_if_a_failover_lost_its_intent(

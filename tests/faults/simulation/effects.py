@@ -12,7 +12,6 @@ import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
 from journal._codec.keys import encode_key
 from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
-from journal.values import Cursor
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Provider
@@ -171,8 +170,7 @@ class Recovery:
         self.options = {"on_uncertain": "accept", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
         self.seen: dict[int, Any] = {}
         self._sim = sim
-        self._after: int = Cursor(after)  # It is a position in the current log, even after a restore.
-        self._restored_head = sim.restored_head()
+        self._after = after  # It is a position in the current log, even after a restore.
         self._answers: dict[Any, str] = {}
         # An iterator reports an orphan if a direct call or `clear_effect` has changed the order of the effects.
         self._is_lazy = sim.has_faults and sim.chance(0.3)
@@ -184,8 +182,6 @@ class Recovery:
     def check(self, settled: Settled) -> None:
         """Check that everything through the cursor settled or was passed, and that a stop is at the next operation."""
         sim, after = self._sim, self._after
-        if self._restored_head is not None and settled < after:  # The cursor was moved back to the end of the backup.
-            after = self._restored_head
         sim.check(settled >= after, "cursor went back", settled)
         for row in sim.audit.rows(OperationRecord):
             if row.position <= after or self.options["stream"] not in (None, row.record.stream):

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+import journal
 from journal import App
 from journal.admin import Admin
 from journal.errors import EffectPrunedError
@@ -98,6 +99,27 @@ def test_nested_call_of_version_0_4_is_erased_and_expires_like_a_direct_call(tmp
         with pytest.raises(EffectPrunedError):
             pay_back(what)
     run_command("store", "verify", location)
+
+
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+@pytest.mark.parametrize(
+    "name, has_gap, warns",
+    [("backup", True, False), ("restored", True, False), ("unconfirmed", True, True), ("confirmed", False, True)],
+)
+def test_restore_of_version_0_4_gets_a_gap_or_a_warning(
+    *, store: str, name: str, has_gap: bool, warns: bool, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = str(tmp_path / "data") if store == "lmdb" else request.getfixturevalue("postgres_url")
+    fixture = Fixture("v0.4", name, store)
+    fixture.load(location, tmp_path)
+    backup_head = fixture.report()["result"]["backup_head"]
+
+    output = cli.run("store", "migrate", location).output
+
+    assert (f"set it back to {backup_head}" in output) == warns
+    with journal.open(location) as j:
+        gaps = [entry.fields["backup_head"] for entry in j.log() if entry.kind == "gap"]
+    assert gaps == ([backup_head] if has_gap else [])
 
 
 def test_fixtures_are_unchanged() -> None:

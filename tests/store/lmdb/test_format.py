@@ -25,6 +25,7 @@ from tests.support.golden import (
     TUPLE_KEY,
     build,
     build_app,
+    gap_rows,
     hex_rows,
     replica_rows,
     retention_rows,
@@ -103,6 +104,10 @@ def test_replica_writes_the_golden_rows(path: Path) -> None:
 
 def test_retention_leaves_the_golden_rows(path: Path) -> None:
     assert retention_rows(path) == json.loads((DATA / "retention-rows.json").read_text())
+
+
+def test_restore_writes_the_golden_rows(tmp_path: Path) -> None:
+    assert gap_rows(tmp_path) == json.loads((DATA / "gap-rows.json").read_text())
 
 
 def test_golden_rows_have_every_record_type_and_its_erased_form() -> None:

@@ -172,7 +172,7 @@ def test_unconfirmed_read_detects_lost_commits(open_journal: Open, postgres_url:
     reader = open_journal(readonly=True)
     sql(postgres_url, "TRUNCATE log, map")
 
-    assert j._store.unconfirmed(set()).head() == 0
+    assert j._store.unconfirmed(set()).head() == j.head()
     assert j._store.is_restored
     with pytest.raises(journal.errors.JournalClosedError, match="lost commits"):
         reader._store.unconfirmed(set()).head()

@@ -1,4 +1,41 @@
--- Changes outside the log: heartbeats, the review of lost history, and the removal of expired bookkeeping rows.
+-- Changes outside a batch: heartbeats, the review of lost history, and the removal of expired bookkeeping rows.
+
+-- PostgreSQL has this function only from version 18.
+CREATE FUNCTION :schema.crc32(data bytea) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    crc bigint := x'ffffffff'::bigint;
+BEGIN
+    FOR i IN 0..bit_length(data) - 1 LOOP
+        crc := (crc >> 1) # (x'edb88320'::bigint * ((crc # get_bit(data, i)) & 1));
+    END LOOP;
+    RETURN crc # x'ffffffff'::bigint;
+END $$;
+
+-- Append a GapRecord if the log still ends at head. _storage/gaps.py explains the choice of its last position.
+CREATE FUNCTION :schema.append_gap(head bigint, backup_head bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    now bigint := :schema.clock();
+    microseconds bigint := now / 1000;
+    lowest bigint := greatest(head, 1e15);
+    last bigint := CASE WHEN lowest < microseconds AND microseconds < 8e15 THEN microseconds
+        ELSE lowest + (1::bigint << 32) + mod(microseconds, 1::bigint << 40) END;
+    gap bytea := E'\\x9516'::bytea  -- an array of five items, and the tag
+        || :schema.pack(head + 1) || :schema.pack(last) || :schema.pack(now) || :schema.pack(backup_head);
+    link bytea;
+BEGIN
+    LOCK :schema.writer_lock IN EXCLUSIVE MODE;
+    IF EXISTS (SELECT FROM :schema.log WHERE position > head) THEN
+        RETURN;
+    END IF;
+    link := coalesce(
+        (SELECT digest FROM :schema.log WHERE position = head),
+        (SELECT substr(sha256(textsend(journal_id)), 1, 16) FROM :schema.header));
+    INSERT INTO :schema.log (position, at, checksum, digest, kind, body)
+    VALUES (last, now, :schema.crc32(gap), substr(sha256(link || int8send(last) || gap), 1, 16), 'gap', gap);
+    INSERT INTO :schema.map VALUES (last, E'\\x6a'::bytea || int8send(last));  -- GAPS
+    -- A gap has no receipt, so this makes the handles take the new state as their witness.
+    UPDATE :schema.header SET restored_at = greatest(now, restored_at + 1);
+END $$;
 
 -- Accept the current lineage. Mark the journal as restored if it may have lost history, or if is_forced.
 CREATE FUNCTION :schema.review_history(known :schema.witness, is_forced boolean) RETURNS void LANGUAGE plpgsql AS $$
@@ -6,6 +43,7 @@ DECLARE
     old :schema.header;
     new :schema.header;
     is_lost boolean;
+    head bigint;
 BEGIN
     LOCK :schema.writer_lock IN EXCLUSIVE MODE;
     SELECT * INTO STRICT old FROM :schema.header;
@@ -20,13 +58,14 @@ BEGIN
     END;
     IF is_lost THEN
         UPDATE :schema.header SET restored_at = greatest(:schema.clock(), restored_at + 1, known.restored_at + 1);
+        head := (SELECT coalesce(max(position), 0) FROM :schema.log);
         -- A RestoredRow under RESTORED_KEY. d920 starts a string of 32 bytes.
         INSERT INTO :schema.map
         SELECT head, E'\\x01'::bytea || 'restored', :schema.pack_list(3,
             E'\\xd920'::bytea || textsend(replace(gen_random_uuid()::text, '-', ''))
             || :schema.pack(head) || :schema.pack(:schema.clock()))
-        FROM (SELECT coalesce(max(position), 0) AS head FROM :schema.log) AS last
         ON CONFLICT (key) DO UPDATE SET position = excluded.position, value = excluded.value;
+        PERFORM :schema.append_gap(head, head);
     END IF;
 END $$;
 
@@ -74,6 +113,8 @@ BEGIN
     WHEN 'review_history', 'mark_restored' THEN
         PERFORM :schema.review_history(
             jsonb_populate_record(CAST(NULL AS :schema.witness), argument), action = 'mark_restored');
+    WHEN 'append_gap' THEN
+        PERFORM :schema.append_gap((argument -> 'head')::bigint, (argument -> 'backup_head')::bigint);
     WHEN 'trim' THEN
         PERFORM :schema.delete_expired_owners(NULL::integer);
         DELETE FROM :schema.receipts AS old
@@ -82,7 +123,7 @@ BEGIN
     END CASE;
 END $$;
 
--- Make an idempotent change outside the log, and return the time.
+-- Make an idempotent change outside a batch, and return the time.
 CREATE PROCEDURE :schema.manage_v4(action text, argument jsonb, OUT now bigint) LANGUAGE plpgsql AS $$
 BEGIN
     COMMIT;

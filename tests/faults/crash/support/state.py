@@ -37,6 +37,7 @@ class State(msgspec.Struct, frozen=True):
     """Everything that the public API and the providers report. Keys are JSON strings."""
 
     head: int
+    record_count: int  # without gaps
     operations: list[Committed]
     records: dict[str, journal.values.EffectRecord]
     histories: dict[str, list[journal.values.EffectEvent]]
@@ -90,6 +91,7 @@ def read_state(j: journal.Journal, workspace: Workspace) -> State:
     }
     return State(
         head=int(j.head()),
+        record_count=j.stats().records - sum(entry.kind == "gap" for entry in j.log()),
         operations=operations,
         records={key_text(key): record for key, record in records.items()},
         histories=histories,
@@ -116,13 +118,13 @@ def check_log(state: State) -> None:
     events = [event for history in state.histories.values() for event in history]
     positions = sorted([committed.position for committed in state.operations] + [event.position for event in events])
     assert len(positions) == len(set(positions))
-    assert set(positions) <= set(range(1, state.head + 1))
-    others = state.head - len(positions) - state.steps
+    assert all(1 <= position <= state.head for position in positions)
+    others = state.record_count - len(positions) - state.steps
     # The positions of a pruned effect are unknown, but it had at least an intent and an outcome.
     is_accounted_for = others >= 2 * len(state.pruned) if state.pruned else others == 0
     has_pruned_history = any(events[0].phase == "cleared" for events in state.histories.values())
     assert is_accounted_for or (has_pruned_history and others > 0), (
-        f"of {state.head} records, {state.steps} steps: {positions}"
+        f"of {state.record_count} records, {state.steps} steps: {positions}"
     )
     sequences: dict[str, list[int]] = {}
     for committed in state.operations:
