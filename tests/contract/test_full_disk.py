@@ -87,6 +87,21 @@ def test_full_disk_rejects_writes_and_allows_reads(j: Journal, disk: Disk, free_
     assert list(j.verify()) == []
 
 
+def test_append_across_stores_nothing_if_only_its_first_operation_fits(j: Journal, disk: Disk) -> None:
+    accept(j, "before")
+    size = j.stats().file_bytes + 1024 * 1024
+    disk.allow(size)
+    transfer = [("ann", "t1", "small"), ("bob", "t1", "x" * size)]
+
+    with pytest.raises(JournalFullError):
+        j.append_across(transfer)
+
+    assert list(j.read()) == []
+    disk.allow_all()
+    assert j.append_across(transfer) == list(j.read())
+    assert list(j.verify()) == []
+
+
 def test_outcome_is_recorded_if_disk_fills_during_run(j: Journal, disk: Disk) -> None:
 
     def run() -> str:

@@ -5,6 +5,7 @@ import operator
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -36,6 +37,21 @@ def test_operations_get_consecutive_positions_and_the_sequences_of_their_streams
     assert [call.kwargs["sequence"] for call in logger.calls if "sequence" in call.kwargs] == [1, 1, 2, 3, 2, 1]
     assert list(j.verify()) == []
     assert list(j.read("bob")) == [first, *results[1:3]]
+
+
+@pytest.mark.lmdb
+def test_interleaved_streams_survive_rebuild_and_backup(open_journal: Open, tmp_path: Path) -> None:
+    j = open_journal(state=TOTAL)
+    results = j.append_across(INTERLEAVED)
+
+    j.rebuild()
+    j.vacuum()
+    j.backup(tmp_path / "backup")
+
+    copy = open_journal(tmp_path / "backup", state=TOTAL)
+    assert list(copy.read("ann")) == [results[0], results[3]]
+    assert copy.load("bob") == j.load("bob")
+    assert list(copy.verify()) == []
 
 
 def test_hooks_see_each_operation_with_the_state_of_its_stream(open_journal: Open) -> None:

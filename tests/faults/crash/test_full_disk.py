@@ -63,7 +63,7 @@ def work(path: pathlib.Path, outside: pathlib.Path, name: str) -> int:
                 outcome = j.effect(key, run=run, reconcile=unexpected_reconcile)
                 assert outcome == Accepted(f"m-{count}", "run")
                 append_line(outside / "settled", list(key))
-                j.append(name, "x" * 3_000, op_id=str(count))
+                j.append_across([(name, str(count), "x"), ("shared", f"{name}/{count}", "x" * 3_000)])
                 append_line(outside / "appended", [name, str(count)])
                 count += 1
     return count
@@ -82,13 +82,14 @@ def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[s
 
 
 def check(path: pathlib.Path, outside: pathlib.Path, processes: Processes) -> None:
-    """Check that acknowledged writes survived and that every effect ran once and has an outcome."""
+    """Check that acknowledged writes survived, that none is partial, and that every effect ran once and has an outcome."""
     for readonly in (True, False):
         operations, phases, problems = processes.run(inspect_journal, path, readonly=readonly)
         ran = [repr(tuple(key)) for key in read_lines(outside / "ran")]
         settled = [repr(tuple(key)) for key in read_lines(outside / "settled")]
         assert problems == []
         assert {(stream, op_id) for stream, op_id in read_lines(outside / "appended")} <= set(operations)
+        assert operations[1::2] == [("shared", f"{name}/{count}") for name, count in operations[::2]]
         assert len(ran) == len(set(ran))
         assert set(settled) <= set(ran)
         assert set(ran) == set(phases)

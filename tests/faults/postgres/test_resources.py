@@ -112,6 +112,9 @@ def test_full_disk_allows_reads_and_loses_no_outcome(
     with pytest.raises(JournalFullError):
         provider.effect(j, after)
     assert provider.deliveries(after) == []
+    with pytest.raises(JournalFullError):
+        j.append_across([("ann", "t1", "small"), ("bob", "t1", os.urandom(50_000).hex())])
+    assert list(j.read()) == []
     assert Admin(j).status().is_full
     sql(cluster.url, "SELECT barrier() FROM generate_series(1, 1000)")  # as if many handles had read
     assert open_journal(readonly=True).head() == j.head()

@@ -1,4 +1,4 @@
-"""Check that a disk image has every acknowledged write and an intent for every request.
+"""Check that a disk image has every acknowledged write, an intent for every request, and no partial transfer.
 
 Every image is read. Many hold the same rows, so only each distinct pair of rows and deliveries is also verified and
 recovered twice.
@@ -23,7 +23,7 @@ from journal._format.records import CursorRow, EffectEntry, OperationRecord, Ste
 from journal._storage.lmdb import format as layout, pages, paths
 from journal._store import CURSORS
 from tests.faults.powerloss.expiry import repeated_jobs
-from tests.faults.powerloss.providers import STREAM, Providers
+from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.trace import Mark
 from tests.support.lmdb_files import read_rows
 
@@ -76,6 +76,7 @@ class Contents(msgspec.Struct):
     proofs: dict[str, str]
     steps: set[str]
     cursor: int
+    transfers: Counter[str]
 
 
 class Checker:
@@ -116,7 +117,7 @@ class Checker:
 
 
 def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
-    contents = Contents(digest, {}, {}, {}, set(), 0)
+    contents = Contents(digest, {}, {}, {}, set(), 0, Counter())
     for key, value in rows.items():
         if not layout.is_valid(key, value):
             raise journal.errors.CorruptRecordError(None, f"row {key.hex()} has a wrong checksum")
@@ -130,6 +131,8 @@ def _contents(digest: bytes, rows: dict[bytes, bytes]) -> Contents:
             raise journal.errors.CorruptRecordError(position, record)
         if isinstance(record, OperationRecord):
             contents.operations[record.op_id] = record.sequence, position
+            if record.stream in ACCOUNTS:
+                contents.transfers[record.op_id.partition("/")[0]] += 1
         elif isinstance(record, EffectEntry):
             name = json.dumps(decode_key(record.key))
             contents.attempts[name] = record.attempts
@@ -145,6 +148,9 @@ def _missing(expectations: Expectations, contents: Contents) -> Iterator[str]:
     for op_id, location in expectations.operations.items():
         if contents.operations.get(op_id) != location:
             yield f"operation {op_id!r} was acknowledged at {location} and is at {contents.operations.get(op_id)}"
+    for name, count in contents.transfers.items():
+        if count != len(ACCOUNTS):
+            yield f"transfer {name!r} has {count} of its {len(ACCOUNTS)} operations"
     for name, count in expectations.requests.items():
         if contents.attempts.get(name, 0) < count:
             yield f"{name} was requested {count} times, with {contents.attempts.get(name, 0)} intents on record"

@@ -11,6 +11,8 @@ from typing import Any, Final
 from journal import Committed, Found, Intent, NotPerformed
 
 STREAM: Final = "orders"
+ACCOUNTS: Final = ("ann", "bob", "fees")
+"""The streams that each transfer changes. Their operations have no effects."""
 
 
 class Providers:
@@ -24,7 +26,7 @@ class Providers:
         self._lock = threading.Lock()
 
     def intents(self, committed: Committed) -> list[Intent]:
-        return [self.intent(committed)]
+        return [] if committed.stream in ACCOUNTS else [self.intent(committed)]
 
     def intent(self, committed: Committed, failure: Exception | None = None) -> Intent:
         """Return the operation's effect. If `failure` is given, the first run raises it."""

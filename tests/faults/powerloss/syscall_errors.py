@@ -67,6 +67,7 @@ def serve(directory: Path, emit: Callable[..., None]) -> None:
                 emit("opened")
                 service = Service(j, providers, emit, runs_first=False)
                 _attempt(emit, functools.partial(service.append, "first", kind="queryable"))
+                _attempt(emit, functools.partial(service.transfer, "rent"))
                 for kind in KINDS:
                     _attempt(emit, functools.partial(service.work, kind))
                 _attempt(emit, service.quote)

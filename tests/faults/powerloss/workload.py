@@ -22,7 +22,7 @@ import lmdb
 import journal
 from journal import AlreadyCommitted, Committed, Journal, NotPerformed
 from tests.faults.powerloss.expiry import expire_jobs
-from tests.faults.powerloss.providers import STREAM, Providers
+from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.trace import MARKS, mark
 from tests.support.provider import KINDS
 
@@ -47,6 +47,11 @@ class Service:
             before = len(op_ids) - 1 - index
             self._emit("appended", op_id, committed.sequence - before, committed.position - before)
         return committed
+
+    def transfer(self, name: str) -> None:
+        """Append to all accounts in one commit. Each operation is large enough to get a page of its own."""
+        for each in self._journal.append_across((account, f"{name}/{account}", "x" * 2_500) for account in ACCOUNTS):
+            self._emit("appended", each.op_id, each.sequence, each.position)
 
     def settle(self, committed: Committed | AlreadyCommitted, failure: Exception | None = None) -> None:
         """Run the operation's effect, unless the operation was already settled and compacted."""
@@ -95,11 +100,14 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         service.recover()
         for kind in KINDS:
             service.append(f"one {kind}", f"two {kind}", kind=kind)
+        service.transfer("alone")
         service.quote()
         service.recover()
         j.compact(STREAM, rng.randrange(1, j.cursor("recovered") + 1))
 
         def call(name: int) -> None:
+            if name == THREAD_COUNT - 1:
+                service.transfer("concurrent")
             service.work(f"thread {name}", KINDS[name % len(KINDS)])
 
         threads = [threading.Thread(target=call, args=(name,)) for name in range(THREAD_COUNT)]

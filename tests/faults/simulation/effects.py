@@ -51,6 +51,10 @@ class EffectSimulation(Simulation):
         self.random.choices((self._append_some, self._effect, self._recover, self._step), (1, 3, 2, 1))[0]()
 
     def _append_some(self) -> None:
+        if self.chance(0.2):
+            op_id = self.random.choice(self._op_ids)
+            self._start_append(methodcaller("append_across", [(stream, op_id, {"id": op_id}) for stream in STREAMS]))
+            return
         self._append(
             self.random.choice(STREAMS),
             self.random.choices(self._op_ids, k=self.random.choice((1, 1, 3))),
@@ -59,11 +63,13 @@ class EffectSimulation(Simulation):
         )
 
     def _append(self, stream: str, op_ids: list[str], **options: Any) -> None:
+        self._start_append(methodcaller("append_all", stream, [(op_id, {"id": op_id}) for op_id in op_ids], **options))
+
+    def _start_append(self, append: methodcaller) -> None:
         def check(results: list[Committed]) -> None:
             stored = [_identity(self.audit.log[result.position - 1].record) for result in results]
             self.check(list(map(_identity, results)) == stored, "append returned a wrong result", results)
 
-        append = methodcaller("append_all", stream, [(op_id, {"id": op_id}) for op_id in op_ids], **options)
         self.start("append", append, check, (journal.IdentityConflictError, journal.SequenceConflictError))
 
     def _effect(self) -> None:
