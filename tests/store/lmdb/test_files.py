@@ -181,7 +181,7 @@ def test_interrupted_backup_leaves_a_complete_copy_or_nothing(
             store.backup(str(target))
         assert not list(tmp_path.rglob("*.journal-copy"))
         if (target / "data.mdb").exists():
-            with contextlib.closing(open_store(target)) as copy:
+            with contextlib.closing(open_store(target, readonly=True)) as copy:
                 assert (copy.head(), copy.is_restored, copy.count(OWNERS)) == (1, True, 0)
         shutil.rmtree(target, ignore_errors=True)
 
