@@ -254,7 +254,7 @@ class AsyncJournal(JournalBase):
         This is the async form of `Journal.enqueue`, which has the details. Here, `connection` is an asyncio connection
         or session of psycopg or SQLAlchemy.
         """
-        entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
+        entry = await self._run(outbox.new_entry(self._ctx, self._handle.hooks, stream, (op_id, operation), actor))
         await self._handle.enqueue_async(connection, [entry])
 
     async def drain(self) -> int:
@@ -355,7 +355,7 @@ class AsyncJournal(JournalBase):
         return await self._run(snapshots.load(self._handle.hooks, stream))
 
     async def streams(self) -> list[str]:
-        """Return the names of all streams, sorted.
+        """Return the names of all streams, sorted, except the private ones in which an `App` keeps its jobs.
 
         A stream is a named list of events, which the first `append` to that name creates. A stream that `reset` has
         emptied is still listed.

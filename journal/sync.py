@@ -234,7 +234,9 @@ class Journal(JournalBase):
                 `replica`.
             IdentityConflictError: The `op_id` was already used with a different operation or actor.
             SequenceConflictError: `expected` differs from `j.sequence(stream)`.
-            ValueError: `stream` or `op_id` is empty or too long. Another type than `str` raises `TypeError`.
+            ValueError: `stream` or `op_id` is empty or too long. Another type than `str` raises `TypeError`. Also
+                raised for the private stream of a handler, if the journal has `operation`, `state`, `validate` or
+                `authorize`.
         """
         (result,) = self._run(
             append.append(self._ctx, self._handle.hooks, stream, [(op_id, operation)], actor, expected, replica=replica)
@@ -327,10 +329,11 @@ class Journal(JournalBase):
 
         Raises:
             TypeError: The journal is not on PostgreSQL, or `connection` has another type.
-            ValueError: The connection is in autocommit mode outside a transaction.
+            ValueError: The connection is in autocommit mode outside a transaction, or `append` would refuse the stream
+                because it is private.
             InvalidOperationError: The operation cannot be stored.
         """
-        entry = outbox.new_entry(self._ctx, self._handle.hooks.schema, stream, (op_id, operation), actor)
+        entry = self._run(outbox.new_entry(self._ctx, self._handle.hooks, stream, (op_id, operation), actor))
         self._checked().enqueue(connection, [entry])
 
     def drain(self) -> int:
@@ -385,7 +388,8 @@ class Journal(JournalBase):
         iteration may be included.
 
         Args:
-            stream: The name under which they were appended. By default, all streams are read.
+            stream: The name under which they were appended. By default, all streams are read, except the private ones
+                in which an `App` keeps its jobs.
             after: To continue an earlier read, pass the `position` of the last item that it yielded.
             limit: The maximum number of operations.
 
@@ -435,6 +439,7 @@ class Journal(JournalBase):
 
         Raises:
             TypeError: The journal was opened without `state`.
+            ValueError: The stream is private: it holds a handler's jobs.
             InvalidOperationError: An event cannot be decoded, or the reducer raised.
             CorruptRecordError: A record is corrupt. Also raised if `compact` has deleted old events and no saved state
                 fits this reducer.
@@ -442,7 +447,7 @@ class Journal(JournalBase):
         return self._run(snapshots.load(self._handle.hooks, stream))
 
     def streams(self) -> list[str]:
-        """Return the names of all streams, sorted.
+        """Return the names of all streams, sorted, except the private ones in which an `App` keeps its jobs.
 
         A stream is a named list of events, which the first `append` to that name creates. A stream that `reset` has
         emptied is still listed.

@@ -156,13 +156,14 @@ class StepRecord(Stored, frozen=True, tag=3):
 
 
 class CompactionRecord(Stored, frozen=True, tag=4):
-    """Marks a stream as compacted. It supersedes the stream's last compaction or reset.
+    """Marks a stream as compacted. It supersedes the stream's last `EpochRecord`.
 
     Attributes:
         epoch_position: The position of the reset that started the epoch, or 0.
         floor: The position of the epoch's last dropped operation, or 0.
         through: The position that the caller asked for.
         is_state_erased: Whether the epoch's state was erased. No process may then use a cached copy.
+        is_private: Whether the stream has had a `PrivateRecord`.
     """
 
     stream: str
@@ -173,15 +174,32 @@ class CompactionRecord(Stored, frozen=True, tag=4):
     floor: int
     through: int
     is_state_erased: bool = False
+    is_private: bool = False
 
 
 class ResetRecord(Stored, frozen=True, tag=5):
-    """Starts a new epoch of a stream. It supersedes the stream's last compaction or reset."""
+    """Starts a new epoch of a stream. It supersedes the stream's last `EpochRecord`, and keeps its `is_private`."""
 
     stream: str
     epoch: int
     at: int
     previous: int
+    is_private: bool = False
+
+
+class PrivateRecord(Stored, frozen=True, tag=23):
+    """Marks a stream as holding jobs instead of events, including its earlier operations.
+
+    It supersedes the stream's last `EpochRecord`, and so repeats the positions that `CompactionRecord` describes.
+    """
+
+    stream: str
+    epoch: int
+    at: int
+    previous: int
+    epoch_position: int
+    floor: int
+    through: int
 
 
 class PrunedRecord(Stored, frozen=True, tag=6):
@@ -641,7 +659,8 @@ class LimitRecord(Stored, frozen=True, tag=14):
 AppRecord = (
     JobRecord | CallRecord | MessageRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
 )
-StreamRecord = OperationRecord | CompactionRecord | ResetRecord | ReplicaRecord
+EpochRecord = CompactionRecord | ResetRecord | PrivateRecord
+StreamRecord = OperationRecord | EpochRecord | ReplicaRecord
 LogRecord = StreamRecord | EffectEntry | StepRecord | PrunedRecord | GapRecord | TombstoneRecord | AppRecord
 
 
@@ -651,6 +670,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     StepRecord: "durability/step",
     CompactionRecord: "compaction",
     ResetRecord: "reset",
+    PrivateRecord: "private",
     ReplicaRecord: "replica",
     PrunedRecord: "pruned",
     GapRecord: "gap",
@@ -790,10 +810,14 @@ class CursorRow(Stored, frozen=True):
 
 
 class HandlerRow(Stored, frozen=True):
-    """A handler, which has a job for each operation of its stream after position `start`."""
+    """A handler, which has a job for each operation of its stream after position `start`.
+
+    `is_classified` is false if version 0.4 saved it, and it is not yet decided whether its stream is private.
+    """
 
     stream: str
     start: int
+    is_classified: bool = False
 
 
 class EffectRow(Stored, frozen=True):

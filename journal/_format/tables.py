@@ -19,8 +19,8 @@ from journal._format.records import (
     VIA_RESOLVE,
     VIA_RUN,
     AppRecord,
-    CompactionRecord,
     EffectEntry,
+    EpochRecord,
     ExpiredId,
     ExpiredKey,
     GapRecord,
@@ -54,7 +54,7 @@ LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open
 PENDING_OUTCOMES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that has not been applied or acknowledged
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
-EPOCHS: Final = b"\x41"  # stream -> its last CompactionRecord or ResetRecord
+EPOCHS: Final = b"\x41"  # stream -> its last EpochRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
 STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
 PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
@@ -153,7 +153,7 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
         return keys if is_final else (*keys, UNRESOLVED + name)
     if isinstance(record, StepRecord):
         return (STEPS + shorten(record.key),)
-    if isinstance(record, CompactionRecord | ResetRecord):
+    if isinstance(record, EpochRecord):
         return (EPOCHS + record.stream.encode(),)
     if isinstance(record, ReplicaRecord):
         return (replica_key(record.stream, record.replica),)

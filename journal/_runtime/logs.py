@@ -25,6 +25,7 @@ from journal._format.records import (
     MessageRecord,
     OperationRecord,
     Phase,
+    PrivateRecord,
     ReplicaRecord,
     ResetRecord,
     StepRecord,
@@ -134,6 +135,8 @@ def _describe(record: LogRecord, sequence: int, elapsed_ms: float | None) -> tup
             return "info", "stream_compacted", {"stream": record.stream, "floor": record.through}
         case ResetRecord():
             return "info", "stream_reset", {"stream": record.stream, "epoch": record.epoch}
+        case PrivateRecord():
+            return "info", "stream_made_private", {"stream": record.stream}
         case ReplicaRecord():
             return "info", "replica_bound", {"stream": record.stream, "replica": record.replica, "actor": record.actor}
         case TombstoneRecord():

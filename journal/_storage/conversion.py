@@ -9,8 +9,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from journal._format.job_index import EXPIRY
-from journal._store import PAGE_RECORDS, WORKERS, Reader, Write, prefix_end
+from journal._format.records import CursorRow, HandlerRow
+from journal._store import (
+    CURSORS,
+    HANDLERS,
+    PAGE_RECORDS,
+    WORKERS,
+    Reader,
+    Write,
+    decode_row,
+    encode,
+    prefix_end,
+    scan_all,
+)
 
 _EMPTIED_TABLES: Final = (
     WORKERS,  # No worker of the old version can claim a job again.
@@ -25,7 +39,15 @@ def convert(reader: Reader) -> Write:
     Add each step of the migration here. A step must not read the whole log, because the service is stopped meanwhile.
     """
     deletions = [(key, None) for table in _EMPTIED_TABLES for key in _keys(reader, table)]
-    return Write(rows=deletions)
+    return Write(rows=[*deletions, *_keep_streams_public(reader)])
+
+
+def _keep_streams_public(reader: Reader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the rows that mark all handlers as classified, if a saved cursor may be reading their streams unnamed."""
+    if any(row.problem or decode_row(row, CursorRow).stream is None for row in scan_all(reader, CURSORS)):
+        for row in scan_all(reader, HANDLERS):
+            if row.problem is None:
+                yield row.key, encode(replace(decode_row(row, HandlerRow), is_classified=True))
 
 
 def _keys(reader: Reader, table: bytes) -> Iterator[bytes]:

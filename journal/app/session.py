@@ -17,7 +17,7 @@ import msgspec
 from journal._core.jobs.limits import permits
 from journal._core.jobs.model.declarations import AppContext
 from journal._core.jobs.model.reading import info_of
-from journal._core.jobs.queue import intake, schedules
+from journal._core.jobs.queue import intake, privacy, schedules
 from journal._core.removal.forgetting import Forgetting
 from journal._core.requests import Steps
 from journal._format.records import JobRecord, OutboxRow
@@ -63,6 +63,7 @@ class Session:
     Attributes:
         app: The declarations as of `version`, and the state that the core shares between calls.
         schedule_starts: The time after which each schedule had ticks when this process first saw it.
+        private_streams: Those streams of the handlers that hold jobs instead of events.
         workers: The running workers of this process, including calls of `recover`.
         executing: The positions of the claims and stored calls that those workers are executing.
         executing_by_owner: The `executing` of this session, and of earlier ones that a storage failure has closed.
@@ -82,7 +83,7 @@ class Session:
                 self.handle.forget_after,
                 registry.handlers,
                 registry.callees,
-                has_reducer=self.handle.hooks.reducer is not None,
+                is_typed=self.handle.hooks.is_typed,
             )
         # Callbacks are checked when they are decorated, so one context serves both drivers.
         self.ctx = msgspec.structs.replace(self.handle.ctx, is_async=True)
@@ -101,6 +102,7 @@ class Session:
         self.registry = registry
         self.version = -1
         self.schedule_starts: dict[str, int] = {}
+        self.private_streams: set[str] = set()
         self.workers = workers
         self.executing: set[int] = set()
         self.executing_by_owner = {self.ctx.store.owner: self.executing}
@@ -120,14 +122,15 @@ class Session:
         """Take over the registry's declarations, and save those that the journal lacks."""
         registry, app, version = self.registry, self.app, self.registry.version
         registry.check_references()
-        default = self.handle.hooks.schema
-        handlers = {name: handler.spec(self.ctx, default) for name, handler in registry.handlers.copy().items()}
+        hooks = self.handle.hooks
+        handlers = {name: handler.spec(self.ctx, hooks.schema) for name, handler in registry.handlers.copy().items()}
         if self.version < 0:
             app.opened_after = self.handle.store.head()
         if self.ctx.store.owner:
-            self.run(intake.register(self.ctx, handlers.values(), registry.effects()))
+            self.run(intake.register(self.ctx, hooks, handlers.values(), registry.effects()))
             new = [handler for name, handler in handlers.items() if name not in self.schedule_starts]
             self.schedule_starts |= self.run(schedules.register(self.ctx, new))
+        self.private_streams = privacy.private_streams(self.ctx.store, hooks, handlers.values())
         app.limits = {name: limit._bounds for name, limit in registry.limits.copy().items()}  # noqa: SLF001 - private to users
         app.declared = registry.declarations()
         app.handlers = handlers

@@ -35,6 +35,7 @@ EVENTS: Final = {
     "durability/step": "step_recorded",
     "compaction": "stream_compacted",
     "reset": "stream_reset",
+    "private": "stream_made_private",
     "replica": "replica_bound",
     "tombstones": "tombstones_recorded",
     "intent": "effect_intended",

@@ -115,3 +115,30 @@ def test_directory_without_a_journal_is_not_created(tmp_path: Path) -> None:
     assert "no journal found" in run("store", "migrate", tmp_path / "missing").output
     assert "--sql needs a postgresql:// URL" in run("store", "migrate", tmp_path, "--sql").output
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git history")
+@pytest.mark.parametrize("kept_by", [None, "cursor", "state", "validate", "name"])
+def test_stream_of_an_old_handler_becomes_private_unless_it_may_hold_events(
+    old: str, old_version: OtherVersion, kept_by: str | None
+) -> None:
+    state = "journal.Reducer(int, max, int)" if kept_by == "state" else None
+    old_version.run(f"app = journal.App(location, state={state}); double = app.handler(name='double')(lambda n: 2 * n)")
+    old_version.run("double.submit(1, id='1'); app.recover(); app.journal.compact('double', app.journal.head())")
+    if kept_by == "cursor":
+        old_version.run("app.journal.save_cursor('view', app.journal.head())")
+    old_version.run("double.submit(2, id='2'); app.close()")
+    migrate(old)
+    with journal.open(old) as j:
+        floor = j.floor("double")
+        j.save_cursor("saved-after-the-migration", j.head())
+
+    app = journal.App(old, validate=(lambda *_: None) if kept_by == "validate" else None)
+    double: Any = app.handler("double" if kept_by == "name" else None, name="double")(lambda number: 2 * number)
+    with app.journal as j:
+        assert app.recover().completed == 1
+        assert double.job("2").result() == 4
+        assert [each.operation for each in j.read(after=floor)] == ([2] if kept_by else [])
+        assert j.floor("double") == floor
+        assert list(j.verify()) == []

@@ -11,7 +11,6 @@ from functools import partial
 from journal import _store
 from journal._core.log import reading
 from journal._core.log.cursors import read_row
-from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.log.streams import check_in_log
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int
@@ -27,8 +26,7 @@ def first_unread(reader: _store.Reader, stream: str | None, after: int) -> Commi
         CompactedCursorError: That event was compacted.
         CorruptRecordError: That event is corrupt.
     """
-    page = next(reading.operation_pages(reader, _Undecoded(), stream, after, 1), None)
-    return page[0] if page else None
+    return reading.Scan(reader, stream, after).first()
 
 
 def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
@@ -75,16 +73,3 @@ def _handled_through(name: str, wanted: int, reader: _store.Reader) -> int:
             reached = first.position - 1 if first else head
     check_in_log(reader, wanted, head)
     return reached
-
-
-class _Undecoded(Schema):
-    """Leaves payloads as they are stored, so that an event counts even if this handle cannot decode it."""
-
-    def __init__(self) -> None:
-        pass
-
-    def decode_page(self, operations: list[bytes]) -> list[Committed]:
-        return list(map(decode_envelope, operations))
-
-    def decode_operation(self, envelope: Committed) -> Committed:
-        return envelope

@@ -59,6 +59,7 @@ def recover(
     source = JournalSource(ctx, options, caller)
     cursor = yield from source.seek(hooks, from_cursor)
     settled = yield from Walker(source, cursor, options, always_reports=caller is not None).walk()
+    settled = source.pass_trailing_jobs(settled)
     yield _log_line(settled)
     return settled
 
@@ -90,7 +91,9 @@ def _log_line(settled: Settled) -> requests.Log:
 
 
 class JournalSource:
-    """The journal's implementation of `recovery.source.Source`, which documents the methods other than `seek`."""
+    """The journal's implementation of `recovery.source.Source`, which documents most of the methods."""
+
+    _scan: reading.Scan
 
     def __init__(self, ctx: requests.Context, options: Options[Committed], caller: Caller | None) -> None:
         self._caller = caller
@@ -114,9 +117,18 @@ class JournalSource:
         cursor = int(from_cursor)
         if self._restore is not None:
             cursor = yield requests.Read(partial(surviving_cursor, cursor=cursor, head=self._head))
-        self._pages = reading.operation_pages(self._ctx.store, hooks.schema, stream, cursor, limit)
+        self._scan = reading.Scan(self._ctx.store, stream, cursor)
+        pages = self._scan.pages(hooks.schema, check_limit(limit))
+        self._pages = reading.unless_lost(self._ctx.store, pages, cursor)
         yield requests.Read(partial(check_cursor, stream=stream, cursor=cursor, head=self._head))
         return cursor
+
+    def pass_trailing_jobs(self, settled: Settled) -> Settled:
+        """Move the result of a complete walk past the jobs after its last event, so that they are not read again."""
+        if settled.stopped is not None:
+            return settled
+        last_job = min(self._scan.last_private, self._head)
+        return Settled(max(settled, last_job), **vars(settled))
 
     def read_page(self) -> requests.Steps[list[Committed]]:
         if self._read_error is not None:

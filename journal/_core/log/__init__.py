@@ -4,7 +4,7 @@ An operation is an `OperationRecord` in the log. These index tables of `journal.
 
     IDENTITIES  each operation, by stream, epoch and op_id
     STREAMS     the last sequence of each stream
-    EPOCHS      the last reset or compaction of each stream that has had one
+    EPOCHS      the last record that has reset a stream, compacted it or made it private
     REPLICAS    the actor that owns each replica of a stream
 
 These data tables are written explicitly:
@@ -33,4 +33,7 @@ Consider `append("orders", order, op_id="7")`:
 `enqueue` puts an operation into `OUTBOX` instead. `outbox` later appends it as in step 1 and deletes the entry in the
 same commit, or moves the entry to `REFUSED`. `restores` identifies the entries that may already have had a job before a
 restore. `streams` derives a stream's epoch, floor and sequence from its rows.
+
+A *private* stream holds a handler's jobs instead of events. Step 3 does not apply to it, and steps 4 and 5 only to readers
+that name it. `journal._core.jobs.queue.privacy` decides which streams are private.
 """

@@ -89,7 +89,7 @@ def _encode(hooks: Hooks, triples: object, actor: str) -> tuple[list[NewOperatio
         if (stream, op_id) in operations:
             raise ValueError(f"the ID {op_id!r} appears twice for stream {stream!r}; give each operation its own ID")
         draft = encode_operation(schema, stream, op_id, value)
-        operations[stream, op_id] = NewOperation(stream, op_id, own_actor, draft, schema)
+        operations[stream, op_id] = NewOperation(stream, op_id, own_actor, draft, schema, may_be_job=index in jobs)
     return list(operations.values()), jobs
 
 

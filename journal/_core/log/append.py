@@ -22,10 +22,9 @@ from journal._core.requests import Context, Steps
 from journal._core.validation import check_int, check_iterable, check_stream
 from journal._format.records import (
     ERASED_PREFIX,
-    CompactionRecord,
+    EpochRecord,
     JobRecord,
     OperationRecord,
-    ResetRecord,
     is_erased,
 )
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX, STREAM_BYTES_MAX, VALUE_BYTES_MAX
@@ -33,7 +32,7 @@ from journal.errors import IdentityConflictError, InvalidOperationError
 from journal.values import AlreadyCommitted, Committed
 
 EPOCHS_CACHED_MAX: Final = 16_384
-"""The size limit of `Hooks.epochs`, which caches the epochs of compacted and reset streams.
+"""The size limit of `Hooks.epochs`, which caches the epochs of compacted, reset and private streams.
 
 A cache miss only makes `append` try its write a second time.
 """
@@ -44,13 +43,14 @@ _Result = Committed | AlreadyCommitted
 
 
 class NewOperation(msgspec.Struct, eq=False, gc=False):
-    """An operation to append, with the schema that has encoded it."""
+    """An operation to append, with the schema that has encoded it. With `may_be_job`, its stream may be private."""
 
     stream: str
     op_id: str
     actor: str
     draft: Draft
     schema: Schema
+    may_be_job: bool
 
 
 class Encoded(msgspec.Struct, frozen=True):
@@ -75,12 +75,13 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
     *,
     replica: str | None = None,
 ) -> Steps[list[_Result]]:
-    """Append `(op_id, operation)` pairs atomically. If given, `schema` encodes them instead of `hooks.schema`."""
+    """Append `(op_id, operation)` pairs atomically. A caller that submits jobs passes the `schema` that encodes them."""
     stream = check_stream(stream)
     actor = check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
     sequences = {} if expected is None else {stream: check_int(expected, "expected", 0)}
     if replica is not None:
         replica = check_name(replica, "replica", STREAM_BYTES_MAX)
+    may_be_job = schema is not None
     schema = schema or hooks.schema
     commit, parent = None, None
     if isinstance(operations, Encoded):
@@ -88,7 +89,7 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         commit, parent = operations.commit, operations.parent
     else:
         op_ids, drafts = encode_operations(schema, stream, operations)
-    new = {op_id: NewOperation(stream, op_id, actor, draft, schema) for op_id, draft in drafts.items()}
+    new = {op_id: NewOperation(stream, op_id, actor, draft, schema, may_be_job) for op_id, draft in drafts.items()}
     results = yield from commit_operations(
         ctx, hooks, new.values(), sequences, replica=replica, commit=commit, parent=parent
     )
@@ -121,6 +122,7 @@ def commit_operations(
         IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and only some are stored.
     """
     epochs = {each.stream: hooks.epochs.get(each.stream, FIRST_EPOCH) for each in operations}
+    _check_streams(hooks, operations, epochs)
     results: dict[NewOperation, _Result] = {}
     new = operations
     while new:
@@ -137,6 +139,7 @@ def commit_operations(
                 results[each] = Committed(*place, each.op_id, each.actor, record.at, each.draft[1], False, record.epoch)
             break
         epochs = {stream: _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()]) for stream in epochs}
+        _check_streams(hooks, operations, epochs)
         if all(record.epoch == epochs[record.stream].number for record in records):
             results |= yield from _answer_repeats(ctx, new, epochs, reply, parent)
         else:
@@ -146,6 +149,12 @@ def commit_operations(
             stored = next(iter(results.values()))
             raise IdentityConflictError(stored.stream, stored.op_id, stored.position, is_partial=True)
     return results
+
+
+def _check_streams(hooks: Hooks, operations: Iterable[NewOperation], epochs: dict[str, Epoch]) -> None:
+    for each in operations:
+        if epochs[each.stream].is_private and not each.may_be_job:
+            hooks.check_public(each.stream, epochs[each.stream])
 
 
 def _guards_and_records(
@@ -174,7 +183,8 @@ def find(reader: _store.Reader, hooks: Hooks, stream: str, op_id: str | UUID) ->
         epoch_row, row = reader.get([_store.EPOCHS + stream.encode(), _store.identity_key(stream, assumed, op_id)])
         epoch = _cache_epoch(hooks, stream, epoch_row)
         if epoch.number == assumed:
-            return None if row is None else _stored_result(hooks.schema, tombstones.operation_of(row), epoch)
+            schema = hooks.schema.for_stream(epoch)
+            return None if row is None else _stored_result(schema, tombstones.operation_of(row), epoch)
 
 
 def encode_operations(
@@ -207,7 +217,7 @@ def encode_operation(schema: Schema, stream: str, op_id: str, operation: Any) ->
     return draft
 
 
-def _cache_epoch(hooks: Hooks, stream: str, row: _store.Row[CompactionRecord | ResetRecord] | None) -> Epoch:
+def _cache_epoch(hooks: Hooks, stream: str, row: _store.Row[EpochRecord] | None) -> Epoch:
     epoch = epoch_of(row)
     if row is not None:
         if len(hooks.epochs) >= EPOCHS_CACHED_MAX:

@@ -53,8 +53,11 @@ class CheckedWrite(msgspec.Struct):
                     reply = yield from commit(self._request_with, self.operations)
                 return self._finish(reply) if isinstance(reply, Receipt) else reply
             self._generation = self.hooks.states.generation
-            for stream in self.epochs:
+            for stream in self._public_streams():
                 self._loaded[stream] = yield from Projector(self.hooks, stream).catch_up()
+
+    def _public_streams(self) -> list[str]:
+        return [stream for stream, epoch in self.epochs.items() if not epoch.is_private]
 
     def _request_with(self, extra: Write | None) -> Decision:
         return Decision(partial(as_hook, self._decide, extra))
@@ -69,7 +72,7 @@ class CheckedWrite(msgspec.Struct):
                 raise SequenceConflictError(stream, sequences[stream], expected)
         states: dict[str, State] = {}
         if self.hooks.reducer is not None:
-            for stream in self.epochs:
+            for stream in self._public_streams():
                 states[stream] = self._current_state(reader, cache, stream, sequences[stream])
         self._run_hooks(states, records_after=len(extra.records) if extra else 0)
         snapshots = []
@@ -98,12 +101,14 @@ class CheckedWrite(msgspec.Struct):
         return state
 
     def _run_hooks(self, states: dict[str, State], *, records_after: int) -> None:
-        """Check the operations in order, and apply them to `states`.
+        """Check the operations of public streams in order, and apply them to `states`.
 
         The store has not assigned positions yet, so those of the new states are relative to the write's last record.
         """
         for offset, operation in enumerate(self.operations, 1 - len(self.operations) - records_after):
             stream = operation.stream
+            if self.epochs[stream].is_private:
+                continue
             state = states.get(stream)
             self.hooks.check(stream, operation.op_id, operation.actor, operation.payload, state.json if state else None)
             if state is not None:

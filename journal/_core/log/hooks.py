@@ -105,6 +105,10 @@ class _StateCache(Protocol):
 class Hooks:
     """The types and hooks that were passed to `open`, and the handle's caches of streams.
 
+    Attributes:
+        has_checks: Whether there is a `validate` or an `authorize`.
+        is_typed: Whether a type or a hook describes the events. None of them describes the jobs in a private stream.
+
     Raises:
         TypeError: A type is not supported, or a hook is not a plain function with the right signature.
     """
@@ -132,12 +136,22 @@ class Hooks:
         self.schema = Schema(codec, operation, _check_upcasts(upcast), redact)
         self.reducer = state
         self.state_codec = codec.json if state is None else codec.of(state.type, "Reducer: type")
-        self.run_on_append = state is not None or validate is not None or authorize is not None
+        self.has_checks = validate is not None or authorize is not None
+        self.run_on_append = state is not None or self.has_checks
+        self.is_typed = self.run_on_append or self.schema.type_codec.type is not Any
         self.states = state_cache
         self.epochs: dict[str, Epoch] = {}
         self._validate = validate
         self._authorize = authorize
         self._redact = redact
+
+    def check_public(self, stream: str, epoch: Epoch) -> None:
+        """Raise `ValueError` if a typed handle uses a private stream for events, which no hook or reader would see."""
+        if epoch.is_private and self.is_typed:
+            raise ValueError(
+                f"stream {stream!r} is private, because it holds the jobs of a handler; "
+                "submit jobs through that handler, and use another stream for events"
+            )
 
     def check(self, stream: str, op_id: str, actor: str, payload: bytes, state: bytes | None) -> None:
         """Call `validate` and then `authorize`, and raise if either rejects the operation."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from itertools import groupby
 from operator import methodcaller
 from typing import Any, Final, cast
@@ -24,7 +25,7 @@ from journal._codec.payloads import TypeMismatchError, ValueRejectedError, decod
 from journal._core.log import append, restores
 from journal._core.log.checks import RequestWith
 from journal._core.log.hooks import Hooks
-from journal._core.log.schemas import Schema
+from journal._core.log.streams import read_epoch
 from journal._core.requests import Context, Log, Read, Steps
 from journal._core.validation import check_int, check_stream
 from journal._format.records import LabelRecord, OperationRecord, OutboxRow, SubmissionRecord
@@ -61,10 +62,13 @@ class _TakenError(Exception):
     """Another handle has drained an entry."""
 
 
-def new_entry(ctx: Context, schema: Schema, stream: str, item: tuple[str | UUID, Any], actor: str) -> OutboxRow:
+def new_entry(ctx: Context, hooks: Hooks, stream: str, item: tuple[str | UUID, Any], actor: str) -> Steps[OutboxRow]:
     """Check a pair of op_id and operation as `append` does, and return its `OutboxRow`."""
     stream, actor = check_stream(stream), check_name(actor, "actor", ACTOR_BYTES_MAX, empty=True)
-    (op_id,), drafts = append.encode_operations(schema, stream, [item])
+    if hooks.is_typed:
+        epoch = yield Read(partial(read_epoch, stream=stream), basis=set())
+        hooks.check_public(stream, epoch)
+    (op_id,), drafts = append.encode_operations(hooks.schema, stream, [item])
     return OutboxRow(stream, op_id, actor, ctx.now(), drafts[op_id][0])
 
 
@@ -165,8 +169,12 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
         check_name(entry.op_id, "op_id", OP_ID_BYTES_MAX)
         if len(entry.labels) > min(len(dict(entry.labels)), LABELS_MAX):
             raise ValueError(f"a job must have at most {LABELS_MAX} labels, with different names")
+    first, schema = entries[0][1], hooks.schema
+    if hooks.is_typed:
+        epoch = yield Read(partial(read_epoch, stream=check_stream(first.stream)))
+        schema = schema.for_stream(epoch)
     # The payload is stored as it was enqueued. Encoding it again would drop fields that only a newer release has.
-    drafts = {entry.op_id: (entry.payload, hooks.schema.decode(entry.payload)) for _, entry in entries}
+    drafts = {entry.op_id: (entry.payload, schema.decode(entry.payload)) for _, entry in entries}
     by_id = {entry.op_id: (int.from_bytes(key[1:]), entry) for key, entry in entries}
 
     def commit(request_with: RequestWith, operations: list[OperationRecord]) -> Steps[_store.Receipt | _store.Conflict]:
@@ -178,8 +186,9 @@ def _append(ctx: Context, hooks: Hooks, entries: _Entries, lost_until: int) -> S
         decision = _deleting(entries, request_with(_store.Write(records=options)))
         return cast("_store.Receipt | _store.Conflict", (yield decision))
 
-    first = entries[0][1]
-    results = yield from append.append(ctx, hooks, first.stream, append.Encoded(drafts, commit), first.actor, None)
+    results = yield from append.append(
+        ctx, hooks, first.stream, append.Encoded(drafts, commit), first.actor, None, schema
+    )
     appended = sum(not result.repeated for result in results)
     if not appended:
         yield _deleting(entries, _store.Write())

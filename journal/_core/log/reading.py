@@ -10,6 +10,7 @@ import contextlib
 import math
 from collections.abc import Iterator
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 from typing import Final
 
@@ -74,11 +75,19 @@ def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int) 
 
 
 def _first_page(schema: Schema, stream: str | None, after: int, reader: _store.Reader) -> list[Committed]:
-    return next(_operation_pages(reader, schema, stream, after, _store.PAGE_RECORDS), [])
+    return next(Scan(reader, stream, after).pages(schema, _store.PAGE_RECORDS), [])
 
 
 def streams(reader: _store.Reader) -> list[str]:
-    """Return the sorted names of all streams."""
+    """Return the sorted names of the public streams."""
+    names = all_streams(reader)
+    rows = [row for row in _store.scan_all(reader, _store.EPOCHS) if row.problem is None]
+    private = {row.record.stream for row in rows if log_streams.epoch_of(row).is_private}
+    return [name for name in names if name not in private]
+
+
+def all_streams(reader: _store.Reader) -> list[str]:
+    """Return the sorted names of the public and the private streams."""
     return [_stream_name(reader, row) for row in _store.scan_all(reader, _store.STREAMS)]
 
 
@@ -103,7 +112,7 @@ def epoch(reader: _store.Reader, stream: str) -> int:
 
 
 def floor(reader: _store.Reader, stream: str | None) -> Cursor:
-    """Return a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
+    """Return a stream's last compacted position, or the highest of all public streams if `stream` is `None`."""
     return Cursor(log_streams.read_floor(reader, check_optional_stream(stream)))
 
 
@@ -115,13 +124,13 @@ def check_range(stream: str | None, after: int) -> tuple[str | None, int]:
 def operation_pages(
     reader: _store.Reader, schema: Schema, stream: str | None, after: int, limit: int | None
 ) -> Iterator[list[Committed]]:
-    """Iterate over pages of operations in current epochs. Raise only on reaching an invalid operation."""
+    """Iterate over pages of the operations that a reader sees. Raise only on reaching an invalid operation."""
     stream, after = check_range(stream, after)
-    pages = _operation_pages(reader, schema, stream, after, check_limit(limit))
-    return _unless_lost(reader, pages, after)
+    pages = Scan(reader, stream, after).pages(schema, check_limit(limit))
+    return unless_lost(reader, pages, after)
 
 
-def _unless_lost(reader: _store.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:
+def unless_lost(reader: _store.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:
     """Yield pages, but raise `InvalidCursorError` if a failover has meanwhile lost the end of the previous one."""
     for page in pages:
         check_not_lost(reader, cursor, page[-1].position)
@@ -129,58 +138,101 @@ def _unless_lost(reader: _store.Reader, pages: Iterator[list[Committed]], cursor
         yield page
 
 
-def _operation_pages(
-    reader: _store.Reader, schema: Schema, stream: str | None, after: int, left: int
-) -> Iterator[list[Committed]]:
-    start = 0 if stream is None else log_streams.read_epoch(reader, stream).start
-    is_last = False
-    while left and not is_last:
-        page = reader.read_operations(stream, max(after, start), min(left, _store.PAGE_RECORDS))
-        # Epochs are read after the page, so they account for every payload that the page lacks.
-        found, failure = schema.decode_page(page.operations), None
-        if not found or not _are_current(reader, found):
-            found, failure = _decode_each(reader, schema, page.operations, stream, after)
-        left, after, is_last = left - len(found), page.through, page.is_last
-        if found:
-            yield found
-        if failure is not None:
-            raise failure
+class Scan:
+    """One pass over the operations after a position. This is the only place that decides which of them a reader sees.
 
+    A reader does not see erased operations or earlier epochs, and sees a private stream only if it names that stream.
 
-def _read_epochs(reader: _store.Reader, operations: list[Committed]) -> dict[str, log_streams.Epoch]:
-    """Return the current epoch of each operation's stream, by stream name."""
-    names = set(map(attrgetter("stream"), operations))
-    rows = reader.get([_store.EPOCHS + name.encode() for name in names])
-    return {name: log_streams.epoch_of(row) for name, row in zip(names, rows, strict=True)}
+    Attributes:
+        last_private: The position of the last operation that was left out because its stream is private, or 0.
+    """
 
+    def __init__(self, reader: _store.Reader, stream: str | None, after: int) -> None:
+        self.last_private = 0
+        self._reader = reader
+        self._stream = stream
+        self._after = after
+        self._is_done = False
 
-def _are_current(reader: _store.Reader, operations: list[Committed]) -> bool:
-    """Return whether no operation of a page is affected by a reset, a compaction or an erasure."""
-    epochs = _read_epochs(reader, operations)
-    bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
-    return all(each.position > bounds[each.stream] and not each.repeated for each in operations)
+    def pages(self, schema: Schema, limit: int) -> Iterator[list[Committed]]:
+        """Yield up to `limit` decoded operations, in pages."""
+        schema = schema.for_stream(self._skip_earlier_epochs())
+        while limit and not self._is_done:
+            after, operations = self._after, self._read_page(limit)
+            # Epochs are read after the page, so they account for every payload that the page lacks.
+            found, failure = schema.decode_page(operations), None
+            if not found or len(found) > limit or not self._sees_all(found):
+                wanted = islice(self._visible(operations, after), min(limit, len(operations)))
+                found, failure = _decode_each(schema, wanted)
+            limit -= len(found)
+            if found:
+                yield found
+            if failure is not None:
+                raise failure
 
+    def first(self) -> Committed | None:
+        """Return the envelope of the first operation, if there is one."""
+        self._skip_earlier_epochs()
+        found = None
+        while found is None and not self._is_done:
+            after, operations = self._after, self._read_page(1)
+            found = next(self._visible(operations, after), None)
+        return found
 
-def _decode_each(
-    reader: _store.Reader, schema: Schema, operations: list[bytes], stream: str | None, after: int
-) -> tuple[list[Committed], Exception | None]:
-    """Decode operations one by one, skipping old epochs. Return `(decoded, the error that ended decoding or None)`."""
-    envelopes = list(map(decode_envelope, operations))
-    epochs = _read_epochs(reader, envelopes)
-    found: list[Committed] = []
-    try:
+    def _skip_earlier_epochs(self) -> log_streams.Epoch:
+        """Move to the current epoch of the named stream, and return it. A scan of all streams gets `FIRST_EPOCH`."""
+        if self._stream is None:
+            return log_streams.FIRST_EPOCH
+        current = log_streams.read_epoch(self._reader, self._stream)
+        self._after = max(self._after, current.start)
+        return current
+
+    def _read_page(self, wanted: int) -> list[bytes]:
+        """Read the next operations. Among jobs, read a whole page, because any number of them may precede an event."""
+        size = _store.PAGE_RECORDS if self.last_private else min(wanted, _store.PAGE_RECORDS)
+        page = self._reader.read_operations(self._stream, self._after, size)
+        self._after, self._is_done = page.through, page.is_last
+        return page.operations
+
+    def _epochs_of(self, operations: list[Committed]) -> dict[str, log_streams.Epoch]:
+        return log_streams.read_epochs(self._reader, set(map(attrgetter("stream"), operations)))
+
+    def _leaves_out(self, epoch: log_streams.Epoch) -> bool:
+        return epoch.is_private and self._stream is None
+
+    def _sees_all(self, operations: list[Committed]) -> bool:
+        """Return whether `_visible` would yield the whole page. This is the usual case, and much faster to check."""
+        epochs = self._epochs_of(operations)
+        if any(map(self._leaves_out, epochs.values())):
+            return False
+        bounds = {name: epoch.last_dropped or epoch.start for name, epoch in epochs.items()}
+        return all(each.position > bounds[each.stream] and not each.repeated for each in operations)
+
+    def _visible(self, operations: list[bytes], after: int) -> Iterator[Committed]:
+        """Yield the envelopes that the reader sees in the page after a position. Raise on reaching a missing payload."""
+        envelopes = list(map(decode_envelope, operations))
+        epochs = self._epochs_of(envelopes)
         for envelope in envelopes:
             current = epochs[envelope.stream]
-            if envelope.epoch < current.number:
+            if self._leaves_out(current):
+                self.last_private = envelope.position
+            elif envelope.epoch < current.number:
                 continue
-            if envelope.position <= current.last_dropped:
-                raise CompactedCursorError(after, log_streams.read_floor(reader, stream), stream)
-            if envelope.repeated:
-                stored = reader.read_log(envelope.position - 1, 1)[0].record
-                if is_erased(stored) or isinstance(stored, PrunedRecord):  # Retention may just have deleted it.
-                    continue
-                return found, CorruptRecordError(envelope.position, "its payload is missing", stream=envelope.stream)
-            found.append(schema.decode_operation(envelope))
+            elif envelope.position <= current.last_dropped:
+                raise CompactedCursorError(after, log_streams.read_floor(self._reader, self._stream), self._stream)
+            elif not envelope.repeated:
+                yield envelope
+            else:
+                stored = self._reader.read_log(envelope.position - 1, 1)[0].record
+                if not (is_erased(stored) or isinstance(stored, PrunedRecord)):  # Retention may just have deleted it.
+                    raise CorruptRecordError(envelope.position, "its payload is missing", stream=envelope.stream)
+
+
+def _decode_each(schema: Schema, envelopes: Iterator[Committed]) -> tuple[list[Committed], Exception | None]:
+    """Decode operations one by one. Return `(decoded, the error that ended decoding or None)`."""
+    found: list[Committed] = []
+    try:
+        found.extend(map(schema.decode_operation, envelopes))
     except (CorruptRecordError, InvalidOperationError) as error:
         return found, error
     return found, None

@@ -14,6 +14,7 @@ import msgspec
 
 from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError, decode_json
 from journal._codec.types import CLASS_FIELD, class_of, struct_tag, union_members
+from journal._core.log.streams import Epoch
 from journal._support.redaction import error_text
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, InvalidOperationError
@@ -45,6 +46,11 @@ class Schema:
         self._tags = {struct.tag for struct in structs}
         self._tag_field = structs[0].tag_field if structs else "type"
         self._is_array_like = any(struct.array_like for struct in structs)
+        self._untyped = None if operation is Any else Schema(codec, Any, {}, redact)
+
+    def for_stream(self, epoch: Epoch) -> Schema:
+        """Return the schema for the stream with this epoch. Only its handler knows the type of a private stream."""
+        return self._untyped if epoch.is_private and self._untyped else self
 
     def decode(self, payload: bytes) -> Any:
         """Decode a payload, after any upcasts. Raise `TypeMismatchError` if it does not fit the declared type."""

@@ -84,6 +84,7 @@ class Projector:
         while True:
             generation, cached = states.generation, states.get(self._stream)
             epoch, sequence, snapshot = yield Read(partial(self.read_start, cached=cached))
+            self._hooks.check_public(self._stream, epoch)
             start = _latest(epoch, cached)
             try:
                 if start is None or snapshot is not None:

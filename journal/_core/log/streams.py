@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
 
 from journal._core.log.restores import check_not_lost
 from journal._core.validation import check_int
-from journal._format.records import CompactionRecord, ResetRecord
+from journal._format.records import EpochRecord, PrivateRecord, ResetRecord
 from journal._store import EPOCHS, STREAMS, Reader, Row, checked, scan_all
 from journal.errors import CompactedCursorError, InvalidCursorError
 
@@ -17,10 +18,11 @@ class Epoch(msgspec.Struct, frozen=True, gc=False):
     """A stream's current epoch. Each position is 0 if there is no such record.
 
     Attributes:
-        position: The position of the stream's last compaction or reset record.
+        position: The position of the stream's last `EpochRecord`.
         start: The position of the reset that started the epoch.
         last_dropped: The position of the epoch's last compacted operation.
         floor: The position passed to `compact`, which may be later than `last_dropped`.
+        is_private: Whether the stream holds a handler's jobs instead of events.
     """
 
     number: int = 1
@@ -29,21 +31,23 @@ class Epoch(msgspec.Struct, frozen=True, gc=False):
     last_dropped: int = 0
     floor: int = 0
     is_state_erased: bool = False
+    is_private: bool = False
 
 
 FIRST_EPOCH: Final = Epoch()
 
 
-def epoch_of(row: Row[CompactionRecord | ResetRecord] | None) -> Epoch:
+def epoch_of(row: Row[EpochRecord] | None) -> Epoch:
     """Return the epoch that a stream's `EPOCHS` row describes, or `FIRST_EPOCH` if there is no row."""
     if row is None:
         return FIRST_EPOCH
     record = row.record
     if isinstance(record, ResetRecord):
-        return Epoch(record.epoch, row.position, row.position)
-    return Epoch(
-        record.epoch, row.position, record.epoch_position, record.floor, record.through, record.is_state_erased
-    )
+        return Epoch(record.epoch, row.position, row.position, is_private=record.is_private)
+    positions = (row.position, record.epoch_position, record.floor, record.through)
+    if isinstance(record, PrivateRecord):
+        return Epoch(record.epoch, *positions, is_private=True)
+    return Epoch(record.epoch, *positions, record.is_state_erased, record.is_private)
 
 
 def sequence_of(row: Row[None] | None) -> int:
@@ -56,6 +60,12 @@ def read_epoch(reader: Reader, stream: str) -> Epoch:
     return epoch_of(reader.get([EPOCHS + stream.encode()])[0])
 
 
+def read_epochs(reader: Reader, streams: Collection[str]) -> dict[str, Epoch]:
+    """Read the current epochs of several streams, by name."""
+    rows = reader.get([EPOCHS + stream.encode() for stream in streams])
+    return dict(zip(streams, map(epoch_of, rows), strict=True))
+
+
 def read_stream(reader: Reader, stream: str) -> tuple[Epoch, int]:
     """Read a stream's epoch and last sequence atomically. An unknown stream has `(FIRST_EPOCH, 0)`."""
     epoch_row, stream_row = reader.get([EPOCHS + stream.encode(), STREAMS + stream.encode()])
@@ -63,14 +73,15 @@ def read_stream(reader: Reader, stream: str) -> tuple[Epoch, int]:
 
 
 def read_floor(reader: Reader, stream: str | None) -> int:
-    """Read a stream's last compacted position, or the highest of all streams if `stream` is `None`."""
-    return max((epoch.floor for epoch in _read_epochs(reader, stream)), default=0)
+    """Read a stream's last compacted position, or the highest of all public streams if `stream` is `None`."""
+    return max((epoch.floor for epoch in _covered_epochs(reader, stream)), default=0)
 
 
-def _read_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
-    """Read the epoch of one stream, or those of all streams that were reset or compacted."""
+def _covered_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
+    """Read the epoch of one stream, or those of all public streams that were reset or compacted."""
     if stream is None:
-        return [epoch_of(row) for row in checked(scan_all(reader, EPOCHS))]
+        epochs = map(epoch_of, checked(scan_all(reader, EPOCHS)))
+        return [epoch for epoch in epochs if not epoch.is_private]
     return [read_epoch(reader, stream)]
 
 
@@ -94,6 +105,6 @@ def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | No
     """
     head = check_in_log(reader, cursor, head)
     check_not_lost(reader, cursor, head)
-    epochs = _read_epochs(reader, stream)
+    epochs = _covered_epochs(reader, stream)
     if any(cursor < epoch.last_dropped for epoch in epochs):
         raise CompactedCursorError(int(cursor), max(epoch.floor for epoch in epochs), stream)

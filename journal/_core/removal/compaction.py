@@ -53,7 +53,7 @@ def compact(  # noqa: PLR0917 - the parameters of `Journal.compact`
     state = None
     if hooks.reducer is not None:
         epoch, last = yield Read(compaction.locate)
-        if last > epoch.start and not epoch.is_state_erased:
+        if last > epoch.start and not epoch.is_state_erased and not epoch.is_private:
             state = yield from Projector(hooks, stream).catch_up()
     yield Read(partial(needed.check_not_awaited, stream=stream, through=compaction.through), is_long=True)
     yield _store.Decision(partial(compaction.decide, ctx.now(), state))
@@ -94,7 +94,7 @@ class _Compaction(msgspec.Struct, frozen=True):
         floor = last if last > epoch.start else 0
         if floor:  # operations of earlier epochs cannot be read, so nothing depends on them
             needed.check_finished(reader, self.stream, last)
-            self._check_cursors(reader, last)
+            self._check_cursors(reader, epoch, last)
             self._check_effects(reader, epoch)
             self._check_state(reader, epoch, last)
             if state is not None and not epoch.is_state_erased:
@@ -106,8 +106,9 @@ class _Compaction(msgspec.Struct, frozen=True):
                 _store.encode(replace(left, through=max(left.through, self.through))),
             )
         )
+        positions = (epoch.position, epoch.start, floor, self.through)
         record = records.CompactionRecord(
-            self.stream, epoch.number, at, epoch.position, epoch.start, floor, self.through, epoch.is_state_erased
+            self.stream, epoch.number, at, *positions, epoch.is_state_erased, epoch.is_private
         )
         fits_headroom = state is None or len(state.json) <= PROOF_BYTES_MAX
         return _store.Write(
@@ -117,8 +118,8 @@ class _Compaction(msgspec.Struct, frozen=True):
     def _drops(self, reader: _store.Reader, position: int) -> bool:
         return position <= self.through and reader.last_operation(self.stream, position) == position
 
-    def _check_cursors(self, reader: _store.Reader, last: int) -> None:
-        for saved in needed.cursors_of(read_cursors(reader), self.stream):
+    def _check_cursors(self, reader: _store.Reader, epoch: Epoch, last: int) -> None:
+        for saved in needed.cursors_of(read_cursors(reader), self.stream, epoch):
             if saved.cursor < last and cursor_key(saved.name) not in self.past_cursors:
                 reason = (
                     f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; advance or delete it"
@@ -174,6 +175,8 @@ def _read_deletion(reader: _store.Reader, stream: str) -> records.DeletionRow | 
 
 def _drop_payloads(schema: Schema, stream: str) -> Steps[None]:
     """Replace the payloads of a stream's compacted operations with fingerprints, a batch per transaction."""
+    epoch = yield Read(partial(read_epoch, stream=stream))
+    schema = schema.for_stream(epoch)
 
     def strip(rows: list[_store.Row[records.OperationRecord]]) -> list[tuple[int, records.LogRecord]]:
         return [
@@ -226,7 +229,7 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return _store.Write(answer=epoch.number)
         needed.check_finished(reader, stream, reader.head())
-        record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position)
+        record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position, epoch.is_private)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 
     yield Read(lambda reader: needed.check_not_awaited(reader, stream, reader.head()), is_long=True)

@@ -110,9 +110,8 @@ def erase_stream(ctx: Context, stream: Any, actor: str, note: str) -> Steps[int]
             return Write()
         epoch = read_epoch(reader, stream)
         fields = (epoch.number, at, epoch.position, epoch.start, epoch.last_dropped, epoch.floor)
-        return Write(
-            {}, [CompactionRecord(stream, *fields, is_state_erased=True)], [(SNAPSHOTS + stream.encode(), None)]
-        )
+        record = CompactionRecord(stream, *fields, is_state_erased=True, is_private=epoch.is_private)
+        return Write({}, [record], [(SNAPSHOTS + stream.encode(), None)])
 
     yield Decision(drop_state)
     count = yield from _drop_refused(stream, None)
@@ -232,10 +231,13 @@ class _Plan:
     def _check_consumers(self, position: int, operation: OperationRecord) -> None:
         """Raise if a handler or the user of a saved cursor still has to process the operation at `position`."""
         stream = operation.stream
-        if not operation.payload or operation.epoch < read_epoch(self.reader, stream).number:
+        if not operation.payload:
+            return
+        epoch = read_epoch(self.reader, stream)
+        if operation.epoch < epoch.number:
             return
         behind = [saved for saved in read_cursors(self.reader) if saved.cursor < position]
-        for saved in needed.cursors_of(behind, stream):
+        for saved in needed.cursors_of(behind, stream, epoch):
             problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
             raise InvalidCompactionError(stream, problem, saved.name)
         handlers = [each.name.removeprefix(job_reading.CURSOR_PREFIX) for each in behind if each.stream == stream]

@@ -40,7 +40,7 @@ class Scope(msgspec.Struct):
     Attributes:
         handlers: The names of the app's handlers. The jobs of another saved handler may belong to another app.
         callees: The names of its effects and steps.
-        has_reducer: Whether the app has a reducer.
+        is_typed: Whether the app has a type or a hook for events. The operations of public streams are then kept.
         cutoff: Whatever finished by this time has expired.
         forget_cutoff: Whatever finished by this time needs no tombstone.
         unsettled: The encoded keys of the effects that need an operation, by its position or identity, once read.
@@ -51,7 +51,7 @@ class Scope(msgspec.Struct):
     ctx: Context
     handlers: Container[str]
     callees: Container[str]
-    has_reducer: bool
+    is_typed: bool
     cutoff: int
     forget_cutoff: int
     unsettled: dict[object, set[bytes]] | None = None
@@ -60,7 +60,7 @@ class Scope(msgspec.Struct):
 
 
 class _Stream(msgspec.Struct, frozen=True):
-    """A stream's epoch, its last position, and the position through which no saved cursor or reducer needs it."""
+    """A stream's epoch, its last position, and the position through which its operations may be deleted."""
 
     epoch: Epoch
     last: int
@@ -274,8 +274,8 @@ class Expiry:
         for name in names:
             epoch_row, last, snapshot = (rows[table + name.encode()] for table in tables)
             epoch = epoch_of(epoch_row)
-            consumed = min((saved.cursor for saved in needed.cursors_of(cursors, name)), default=TIME_MAX)
-            if snapshot or self._scope.has_reducer:
+            consumed = min((saved.cursor for saved in needed.cursors_of(cursors, name, epoch)), default=TIME_MAX)
+            if snapshot or (self._scope.is_typed and not epoch.is_private):
                 consumed = 0
             streams[name] = _Stream(epoch, last.position if last else 0, max(consumed, epoch.start, epoch.floor))
         return streams

@@ -16,7 +16,7 @@ from journal._core.effects import ledger
 from journal._core.effects.reading import checked_record, effect_key_of
 from journal._core.jobs.changes import late_outcomes, resuming
 from journal._core.jobs.model import reading
-from journal._core.log.streams import read_epoch
+from journal._core.log.streams import Epoch, read_epoch
 from journal._format import job_index as keys, records
 from journal._format.job_index import CALLERS, JOBS, callee_key, key_of
 from journal._format.records import CallRecord, EffectEntry, JobRecord
@@ -123,9 +123,9 @@ def is_needed_by_descendants(reader: Reader, job: JobRecord, limit: int | None) 
 # Operations
 
 
-def cursors_of(cursors: Iterable[SavedCursor], stream: str) -> list[SavedCursor]:
+def cursors_of(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch) -> list[SavedCursor]:
     """Return the cursors that need a stream's later operations. That of a handler may lag behind its finished jobs."""
-    own = (saved for saved in cursors if saved.stream in (None, stream))
+    own = (saved for saved in cursors if saved.stream == stream or (saved.stream is None and not epoch.is_private))
     return [saved for saved in own if not saved.name.startswith(reading.CURSOR_PREFIX)]
 
 

@@ -26,6 +26,7 @@ _LOG_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     records.OperationRecord: ("stream", "epoch", "sequence", "op_id", "actor"),
     records.CompactionRecord: ("stream", "epoch", "through"),
     records.ResetRecord: ("stream", "epoch"),
+    records.PrivateRecord: ("stream",),
     records.ReplicaRecord: ("stream", "replica", "actor"),
     records.PrunedRecord: ("first",),
     records.GapRecord: ("first", "backup_head"),

@@ -129,10 +129,8 @@ class Services:
         ]
         registry = self.session.registry
         if registry.periods is not None:
-            has_reducer = self.session.handle.hooks.reducer is not None
-            retention = Retention(
-                self._ctx, registry.periods, registry.handlers, registry.callees, has_reducer=has_reducer
-            )
+            is_typed = self.session.handle.hooks.is_typed
+            retention = Retention(self._ctx, registry.periods, registry.handlers, registry.callees, is_typed=is_typed)
             interval = min(max(registry.periods.retention / 1e9, SWEEP_SECONDS), _RETENTION_SECONDS)
             services.append(Service("retention", interval, partial(self.expire, retention)))
         return services

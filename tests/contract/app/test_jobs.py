@@ -222,13 +222,13 @@ def test_permanent_failure_does_not_block_compaction(service: Service) -> None:
 
 def test_every_change_is_a_record_and_a_log_event_without_content(deploy: Deploy) -> None:
     service = deploy(logger=(logger := RecordingLogger()))
-    service.calling(service.effect(Stub(Boom()))).submit("private", id="a").deliver("approval", "private")
+    service.calling(service.effect(Stub(Boom()))).submit("hunter2", id="a").deliver("approval", "hunter2")
     service.recover()
     records = {entry.position: entry.kind for entry in service.app.journal.log()}
     assert records == {line.values["position"]: line.values["kind"] for line in logger.lines if "kind" in line.values}
     assert {"durability/job", "durability/park", "durability/event"} <= set(records.values())
     assert logger.only("job_parked").level == "warning"
-    assert "private" not in repr(logger.lines)
+    assert "hunter2" not in repr(logger.lines)
 
 
 def test_lookup_hook_surrounds_only_background_lookups(service: Service) -> None:

@@ -86,9 +86,7 @@ class Shop:
         session = self.app._opener.get()
         registry = session.registry
         assert registry.periods is not None
-        passes = retention.Retention(
-            session.ctx, registry.periods, registry.handlers, registry.callees, has_reducer=False
-        )
+        passes = retention.Retention(session.ctx, registry.periods, registry.handlers, registry.callees, is_typed=False)
         session.run(passes.run_pass())
 
     def jobs(self) -> list[str]:
@@ -298,7 +296,7 @@ def test_forgotten_ticks_are_not_created_again(open_shop: OpenShop) -> None:
     shop.recover(0, 60, 120, 0, 60)
 
     assert len(ticks) == len(set(ticks)) == 4
-    assert shop.kinds() == {**LAST_OPERATION, "schedule": 1}
+    assert shop.kinds() == {**LAST_OPERATION, "schedule": 1, "private": 1}
 
 
 # Jobs that need other jobs

@@ -149,7 +149,7 @@ def test_old_worker_lets_a_newer_one_try_before_it_parks_a_job(cluster: Site) ->
     def old_fulfil(order: int) -> None: ...
 
     old = cluster.app
-    assert old.journal.head() == 0
+    assert list(old.jobs()) == []
     new = cluster.start()
 
     @new.handler

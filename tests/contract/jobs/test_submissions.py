@@ -117,7 +117,7 @@ def test_running_job_names_its_worker(site: Site, app: App) -> None:
 
 def test_labels_and_delays_leave_the_state_of_a_stream_intact(site: Site) -> None:
     counter = Reducer(initial=int, apply=lambda count, _: count + 1, type=int)
-    collect = labelled(site.deploy(state=counter))
+    collect: Any = site.deploy(state=counter).handler("collect", name="collect", labels=dict)(lambda _: None)
     for batch in range(3):
         collect.submit_all((f"{batch}-{number}", {"customer": "ann"}) for number in range(45))
     collect.submit({}, id="last", delay=60)

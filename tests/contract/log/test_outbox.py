@@ -16,7 +16,7 @@ SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + num
 
 def open_with_entries(directory: Path, *items: tuple[str, Any], **options: Any) -> journal.Journal:
     with journal.open(directory) as j:
-        entries = [encode(outbox.new_entry(j._ctx, j._handle.hooks.schema, "s", item, "")) for item in items]
+        entries = [encode(j._run(outbox.new_entry(j._ctx, j._handle.hooks, "s", item, ""))) for item in items]
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(n), one) for n, one in enumerate(entries, 1)]))])
     return journal.open(directory, **options)
 
@@ -104,7 +104,7 @@ def test_entry_whose_id_is_reused_during_a_drain_is_not_lost(tmp_path: Path) -> 
 
     replacements: list[bytes] = []
     with open_with_entries(tmp_path, ("old", 1), clock=clock) as j:
-        replacements.append(encode(outbox.new_entry(j._ctx, j._handle.hooks.schema, "s", ("new", 2), "")))
+        replacements.append(encode(j._run(outbox.new_entry(j._ctx, j._handle.hooks, "s", ("new", 2), ""))))
         j.drain()
         assert [one.op_id for one in j.read()] == ["new"]
 

@@ -154,3 +154,21 @@ def test_invalid_submission_enqueues_nothing(double: Any, postgres_url: str) -> 
             connection.execute("UPDATE header SET journal_id = 'another'")  # Only this connection sees another journal.
             double.submit(Order(1), id="a", connection=connection)
     assert sql(postgres_url, "SELECT 1 FROM outbox") == []
+
+
+def test_typed_handle_drains_jobs_but_enqueues_no_event_among_them(postgres_url: str, postgres_server: str) -> None:
+    def welcome(name: str) -> str:
+        return f"Hello, {name}"
+
+    journal.open(postgres_url).close()
+    producer = journal.App(postgres_url, operation=Order, readonly=True)
+    with contextlib.closing(producer), connect(postgres_server) as connection:
+        producer.handler(welcome).submit("Ann", id="1", connection=connection)  # before any process saves the handler
+
+    app = journal.App(postgres_url, operation=Order, validate=lambda order, _: order.cents > 0)
+    handler = app.handler(welcome)
+    with contextlib.closing(app), connect(postgres_server) as connection:
+        with pytest.raises(ValueError, match="'welcome' is private"):
+            app.journal.enqueue(connection, "welcome", Order(1), op_id="2")
+        app.recover()
+        assert handler.job("1").result() == "Hello, Ann"

@@ -61,6 +61,7 @@ class HandlerSpec(msgspec.Struct, frozen=True, kw_only=True):
     stream: str
     schema: Schema
     retry: Retry
+    names_stream: bool = False
     start: Literal["beginning", "end"] | None = None
     ordered_by: Callable[[Any], Any] | None = None
     priority: Callable[[Any], Any] | None = None

@@ -1,6 +1,7 @@
 """How a job gets from its submission to a worker.
 
 schedules  appends an operation for each tick of a schedule
+privacy    decides whether a handler's stream is private
 intake     saves an app's declarations, and records the new jobs that have an order, a priority or a debounce
 lanes      a worker's cached view of the jobs that it could claim
 claims     chooses the next jobs of a worker, and claims them

@@ -16,7 +16,8 @@ from journal._core.jobs.limits.pauses import replace_pause
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import Debounce, HandlerSpec
 from journal._core.jobs.model.states import change, combine
-from journal._core.jobs.queue import schedules
+from journal._core.jobs.queue import privacy, schedules
+from journal._core.log.hooks import Hooks
 from journal._core.log.streams import read_stream
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys, records
@@ -48,16 +49,17 @@ class Progress(msgspec.Struct, frozen=True):
     has_more: bool
 
 
-def register(ctx: Context, handlers: Collection[HandlerSpec], effects: Effects) -> Steps[None]:
+def register(ctx: Context, hooks: Hooks, handlers: Collection[HandlerSpec], effects: Effects) -> Steps[None]:
     """Save the new handlers and the new or changed effects. Raise `ValueError` and save none if a handler is invalid."""
     head = yield Read(lambda reader: reader.head())
     if not (yield Read(partial(_is_registered, handlers, effects))):
-        yield Decision(partial(_registration, handlers, effects, head, ctx.now()))
+        at = ctx.now()
+        yield Decision(lambda reader, _: _registration(reader, hooks, handlers, effects, head=head, at=at))
 
 
 def _is_registered(handlers: Collection[HandlerSpec], effects: Effects, reader: Reader) -> bool:
     """Return whether everything is saved. Only a commit may reject a handler, since another process may be saving it."""
-    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items()}
+    streams = {name: saved.stream for name, saved in reading.read_handlers(reader).items() if saved.is_classified}
     has_handlers = all(streams.get(handler.name) == handler.stream for handler in handlers)
     return has_handlers and not _unsaved_effects(reader, effects)
 
@@ -70,7 +72,7 @@ def _unsaved_effects(reader: Reader, effects: Effects) -> list[tuple[bytes, byte
 
 
 def _registration(
-    handlers: Collection[HandlerSpec], effects: Effects, head: int, at: int, reader: Reader, _: object
+    reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec], effects: Effects, *, head: int, at: int
 ) -> Write:
     saved = reading.read_handlers(reader)
     writes = []
@@ -78,6 +80,10 @@ def _registration(
         check_handler(reader, handler, saved)
         if handler.name not in saved:
             writes += _save_handler(reader, handler, head if handler.start == "end" else 0, at)
+        elif not saved[handler.name].is_classified:  # A worker must be able to start on a full journal.
+            row = _handler_row(handler, saved[handler.name].start)
+            writes.append(Write(rows=[row], space_class=store.SpaceClass.CLEANUP))
+    writes.append(Write(records=privacy.classify(reader, hooks, handlers, saved, at)))
     writes.append(Write(rows=_unsaved_effects(reader, effects)))
     return combine(writes)
 
@@ -103,13 +109,17 @@ def _save_handler(reader: Reader, handler: HandlerSpec, start: int, at: int) -> 
     if cursor:  # The handler is not new: `rebuild` dropped its corrupt row.
         start = min(start, store.decode_row(cursor, CursorRow).cursor)
     rows = [
-        (store.HANDLERS + name.encode(), store.encode(HandlerRow(handler.stream, start))),
+        _handler_row(handler, start),
         (reading.handler_cursor_key(name), store.encode(CursorRow(start, handler.stream, at))),
     ]
     if retirement:
         resumed = replace_pause(retirement, records.PauseRecord("handler", name, at))
         return [Write(rows=rows), resumed, *schedules.skip_until(reader, name, at)]
     return [Write(rows=rows)]
+
+
+def _handler_row(handler: HandlerSpec, start: int) -> tuple[bytes, bytes]:
+    return store.HANDLERS + handler.name.encode(), store.encode(HandlerRow(handler.stream, start, is_classified=True))
 
 
 def save_cursor(handler: HandlerSpec, position: int, at: int) -> Write:
