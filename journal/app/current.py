@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import inspect
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from journal.aio import AsyncJournal
+from journal.errors import JournalClosedError
 from journal.sync import Journal
+
+_CONSUMERS: Final = ("consume", "project")
+_REOPEN_SECONDS: Final = 0.5
+"""The pause before a consumer continues on a new handle, so that a failing disk does not cause a busy loop."""
 
 
 class AppJournal(Journal):
@@ -20,6 +27,8 @@ class AppJournal(Journal):
     """
 
     last: Journal | None = None
+    close_count = 0
+    """How often the application has closed the app or its journal."""
 
     def __init__(self, current: Callable[[], Journal], close: Callable[[], None]) -> None:
         self._current = current
@@ -45,6 +54,7 @@ class AppJournal(Journal):
 
     def close(self) -> None:
         """Close the app's handle in this process, if it has one."""
+        self.close_count += 1
         self._close()
 
 
@@ -75,6 +85,7 @@ class AsyncAppJournal(AsyncJournal):
 
     async def close(self) -> None:
         """Close the app's handle in this process, if it has one."""
+        self._blocking.close_count += 1
         await self._close()
 
 
@@ -103,7 +114,46 @@ def _forward_async(name: str) -> Callable[..., Any]:
     return functools.wraps(method)(call if inspect.iscoroutinefunction(method) else iterate)
 
 
+def _resume(name: str) -> Callable[..., None]:
+    """Act like `_forward` for a consumer, which continues on a new handle after a storage failure."""
+
+    @functools.wraps(getattr(Journal, name))
+    def method(self: AppJournal, /, *arguments: Any, **options: Any) -> None:
+        close_count = self.close_count
+        while self.close_count == close_count:
+            journal = self._current()
+            if self.close_count != close_count:  # The app was closed while this call opened it.
+                journal.close()
+            with contextlib.suppress(JournalClosedError):
+                getattr(journal, name)(*arguments, **options)
+                return
+            time.sleep(_REOPEN_SECONDS)
+
+    return method
+
+
+def _resume_async(name: str) -> Callable[..., Awaitable[None]]:
+    """Act like `_resume` for a consumer that is awaited."""
+
+    @functools.wraps(getattr(AsyncJournal, name))
+    async def method(self: AsyncAppJournal, /, *arguments: Any, **options: Any) -> None:
+        close_count = self._blocking.close_count
+        while self._blocking.close_count == close_count:
+            journal = await self._current()
+            if self._blocking.close_count != close_count:
+                await journal.close()
+            with contextlib.suppress(JournalClosedError):
+                await getattr(journal, name)(*arguments, **options)
+                return
+            await asyncio.sleep(_REOPEN_SECONDS)
+
+    return method
+
+
 for _name in vars(Journal).keys() - vars(AppJournal).keys():
-    if not _name.startswith("_"):
+    if _name in _CONSUMERS:
+        setattr(AppJournal, _name, _resume(_name))
+        setattr(AsyncAppJournal, _name, _resume_async(_name))
+    elif not _name.startswith("_"):
         setattr(AppJournal, _name, _forward(_name))
         setattr(AsyncAppJournal, _name, _forward_async(_name))

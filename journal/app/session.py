@@ -303,6 +303,7 @@ class SessionOpener:
             )
         for worker in self.workers.copy():
             worker.stop()
+        self.journal.close_count += 1
         if session := self._sessions.get(os.getpid()):
             session.close()
 

@@ -476,6 +476,16 @@ def compact(path: str, *, provider: str, stream: str, through: int) -> None:
         report("compacted", floor=j.compact(stream, through))
 
 
+def consume(path: str, *, provider: str) -> None:
+    """Report each event that the consumer "mail" handles in this process."""
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("mail"), lambda: report("sent", op_id=event.op_id))]
+
+    with journal.open(path) as j:
+        j.consume("mail", intents=intents, start="beginning")
+
+
 SCENARIOS: dict[str, Callable[..., None]] = {
     "call": call,
     "append": append,
@@ -497,6 +507,7 @@ SCENARIOS: dict[str, Callable[..., None]] = {
     "try_values": try_values,
     "wait_for_ever": wait_for_ever,
     "compact": compact,
+    "consume": consume,
 }
 
 if __name__ == "__main__":

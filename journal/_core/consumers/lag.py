@@ -11,6 +11,7 @@ from functools import partial
 from journal import _store
 from journal._core.log import reading
 from journal._core.log.cursors import read_row
+from journal._core.log.restores import check_not_lost
 from journal._core.log.streams import check_in_log
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int
@@ -65,11 +66,13 @@ def wait_for_cursor(ctx: Context, name: str, position: int, timeout: Duration) -
 
 def _handled_through(name: str, wanted: int, reader: _store.Reader) -> int:
     """Return a position through which a cursor has no unread event, or -1 if the cursor does not exist yet."""
-    row, head = _store.read_together(reader, partial(read_row, name=name), reading.head)
-    reached: int = row.cursor if row else -1
+    head = reader.head()
+    row = read_row(reader, name)
+    reached = row.cursor if row else -1
     if row and reached < wanted:
         with contextlib.suppress(CompactedCursorError):
             first = first_unread(reader, row.stream, row.cursor)
             reached = first.position - 1 if first else head
     check_in_log(reader, wanted, head)
+    check_not_lost(reader, wanted, max(head, reached))
     return reached

@@ -81,8 +81,7 @@ class Consumer(ABC):
         if self._ctx.consumers.get(self._cursor.name) is not self:
             return
         try:
-            with contextlib.suppress(errors.JournalError):  # The ownership also ends with the handle.
-                yield from self._cursor.release()
+            yield from self._cursor.release()
         finally:
             del self._ctx.consumers[self._cursor.name]
 
@@ -95,7 +94,7 @@ class Consumer(ABC):
             cause = yield from self._run_until_failure()
             yield from self._record(cause)
             if isinstance(cause, FatalError):
-                raise ValueError(*cause.args)
+                raise cause
             yield from self._delay(self._retry.delay(self._cursor.failures(), self._ctx.random()))
 
     def _run_until_failure(self) -> Steps[Stop | Exception]:
@@ -103,9 +102,11 @@ class Consumer(ABC):
             while (stop := (yield from self._advance())) is None:
                 yield from self._cursor.save()
                 yield from self._wait_for_events()
-        except (CursorChangedError, errors.JournalClosedError):
+        except CursorChangedError:
             raise
-        except Exception as error:  # noqa: BLE001 - stored, logged and retried
+        except Exception as error:
+            if isinstance(error, errors.JournalClosedError) and error.path == self._ctx.store.location:
+                raise
             return error
         return stop
 
@@ -114,10 +115,12 @@ class Consumer(ABC):
         seen = cursor.position
         pause = Pause(math.inf, reading.WAIT_INTERVAL_SECONDS)
         while True:
-            head, has_entries = yield Read(self._poll)
-            if head != seen and (yield Read(partial(has_unread, stream=cursor.stream, after=seen), is_long=True)):
-                return
-            seen = head
+            head, has_entries = yield Read(self._poll, basis=set())
+            if head != seen:
+                head = yield Read(reading.head)  # The poll may have seen records that are not durable.
+                if (yield Read(partial(has_unread, stream=cursor.stream, after=seen), is_long=True)):
+                    return
+                seen = int(head)
             if cursor.stream is None and seen - cursor.position >= _SKIP_RECORDS:
                 cursor.position = seen
                 yield from cursor.save()
@@ -125,7 +128,7 @@ class Consumer(ABC):
                 yield pause
 
     def _poll(self, reader: _store.Reader) -> tuple[int, bool]:
-        """Check the cursor. Return the head, and whether entries are waiting in the outbox."""
+        """Check the cursor. Return the head, and whether entries are waiting in the outbox, in one round trip."""
         _, head, entries = _store.read_together(reader, self._cursor.check, reading.head, outbox.first_page)
         return int(head), bool(entries)
 
@@ -151,8 +154,8 @@ class Consumer(ABC):
         return _sleep(seconds, Read(self._cursor.check))
 
 
-class FatalError(Exception):
-    """Raised by a round that is not safe to retry. The consumer is marked as stuck, and raises `ValueError`."""
+class FatalError(ValueError):
+    """Raised by a round that is not safe to retry. The consumer is marked as stuck, and ends with this error."""
 
 
 def _sleep(seconds: float, poll: Read) -> Steps[None]:

@@ -13,6 +13,7 @@ from journal._core.log.cursors import HANDLER_PREFIX, cursor_key, read_row
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_optional_stream
 from journal._format.records import ConsumerFailure, CursorRow
+from journal.errors import JournalError
 
 
 class OwnedCursor:
@@ -47,10 +48,19 @@ class OwnedCursor:
         return (yield from self._swap(row, self.row))
 
     def release(self) -> Steps[None]:
-        """Save the position, and let another process take over although this handle stays open."""
-        row = yield Read(self.read)  # An interrupted commit may have changed it.
-        if row is not None and row.owner == self._ctx.store.owner:
-            yield from self._swap(row, replace(self._moved(row), owner=0))
+        """Let another process take over although this handle stays open."""
+        if not self.row.owner:
+            return
+
+        def decide(reader: _store.Reader, _: object) -> _store.Write:
+            row = self.read(reader)
+            return self._write(replace(row, owner=0)) if row and row.owner == self.row.owner else _store.Write()
+
+        decision = _store.Decision(decide)
+        try:
+            yield decision
+        except JournalError:
+            self._ctx.postponed[id(decision)] = decision
 
     def read(self, reader: _store.Reader) -> CursorRow | None:
         """Read the cursor's row."""
@@ -63,20 +73,15 @@ class OwnedCursor:
 
     def save(self, failure: ConsumerFailure | None = None) -> Steps[None]:
         """Save the position, and set or clear the failure. Raise `CursorChangedError` as `check` does."""
-        row = replace(self._moved(self.row), failure=failure)
+        at = self.row.at if self.position == self.row.cursor else self._ctx.now()
+        row = replace(self.row, cursor=self.position, at=at, failure=failure)
         if not (yield from self._swap(self.row, row)):
             raise CursorChangedError
         self.row = row
 
     def failures(self) -> int:
         """Return the number of rounds that have failed at the present position."""
-        failure = self._moved(self.row).failure
-        return failure.count if failure else 0
-
-    def _moved(self, row: CursorRow) -> CursorRow:
-        if self.position == row.cursor:
-            return row
-        return replace(row, cursor=self.position, at=self._ctx.now(), failure=None)
+        return self.row.failure.count if self.row.failure and self.position == self.row.cursor else 0
 
     def _read_if_free(self, store: _store.Store) -> CursorRow | None:
         row = self.read(store)
@@ -92,12 +97,14 @@ class OwnedCursor:
             return True
 
         def decide(reader: _store.Reader, _: object) -> _store.Write:
-            rows = [(self.key, _store.encode(new))] if self.read(reader) == old else []
-            # A cursor may have to advance before a full journal can be compacted.
-            return _store.Write(rows=rows, space_class=_store.SpaceClass.CLEANUP)
+            return self._write(new) if self.read(reader) == old else _store.Write()
 
         receipt: _store.Receipt = yield _store.Decision(decide)
         return bool(receipt.write.rows)
+
+    def _write(self, row: CursorRow) -> _store.Write:
+        # A cursor may have to advance before a full journal can be compacted.
+        return _store.Write(rows=[(self.key, _store.encode(row))], space_class=_store.SpaceClass.CLEANUP)
 
 
 class CursorChangedError(Exception):

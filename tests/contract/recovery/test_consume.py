@@ -1,0 +1,333 @@
+"""`consume` and `wait_for_cursor`."""
+
+import asyncio
+import contextlib
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import App, Committed, Intent, Journal, Retry, errors
+from journal.admin import Admin
+from tests.support.peer import Peer
+from tests.support.postgres import Cluster, connect
+from tests.support.stubs import Boom, RecordingLogger, Stub, raising
+from tests.support.threads import BackgroundCall, BlockingStub, start_together, wait_until
+
+Open = Callable[..., Journal]
+NO_RETRY = Retry(initial=3600)
+
+
+def mail(send: Callable[[str], object], effect: str = "mail") -> Callable[[Committed], list[Intent]]:
+    return lambda event: [Intent(event.effect_key(effect), lambda: send(event.op_id))]
+
+
+def consume(j: Journal, send: Callable[[str], object], name: str = "mail", **options: Any) -> BackgroundCall[None]:
+    options = {"intents": mail(send, name), "start": "beginning", **options}
+    call = BackgroundCall(lambda: j.consume(name, **options))
+    j.wait_for_cursor(name, 0)
+    return call
+
+
+def order(j: Journal, op_id: str) -> int:
+    return j.append("orders", 1, op_id=op_id).position
+
+
+@pytest.mark.parametrize("start,expected", [("beginning", ["old", "new", "later"]), ("end", ["new", "later"])])
+def test_start_applies_only_to_a_new_name(open_journal: Open, start: str, expected: list[str]) -> None:
+    sent: list[str] = []
+    with open_journal() as j:
+        order(j, "old")
+        call = consume(j, sent.append, start=start)
+        j.wait_for_cursor("mail", order(j, "new"))
+    assert call.result() is None
+
+    j = open_journal()
+    later = order(j, "later")
+    consume(j, sent.append, start="end")
+    j.wait_for_cursor("mail", later)
+
+    assert sent == expected
+
+
+def test_invalid_call_raises_and_saves_no_cursor(open_journal: Open) -> None:
+    mistakes: list[tuple[dict[str, Any], str]] = [
+        ({"start": None}, "events already"),
+        ({"start": "now"}, "start must be"),
+        ({"name": "handler:mail"}, "reserved"),
+        ({"name": "audit"}, "belongs to stream 'users'"),
+        ({"retry": 3}, "retry must be"),
+        ({"intents": None}, "intents must be"),
+    ]
+    valid: dict[str, Any] = {"name": "mail", "intents": mail(print), "start": "beginning"}
+    with open_journal() as j:
+        j.save_cursor("audit", 0, stream="users")
+        j.compact("orders", order(j, "1"))
+        for mistake, message in mistakes:
+            with pytest.raises((TypeError, ValueError), match=message):
+                j.consume(**valid | mistake)
+        with pytest.raises(errors.CompactedCursorError):
+            j.consume(**valid)
+        assert [saved.name for saved in j.cursors()] == ["audit"]
+    with pytest.raises(errors.JournalUsageError):
+        open_journal(readonly=True).consume(**valid)
+
+
+def test_name_cannot_run_twice_in_one_process(j: Journal) -> None:
+    consume(j, str, start=None)
+
+    with pytest.raises(ValueError, match="already running"):
+        j.consume("mail", intents=mail(print))
+    j.wait_for_cursor("mail", order(j, "1"))
+
+
+def test_stuck_consumer_keeps_retrying_and_progress_resets_the_count(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    order(j, "1")
+    last = order(j, "2")
+    send = Stub(Boom(), Boom(), Boom(), "sent", Boom(), "sent")
+
+    consume(j, send, retry=Retry(attempts=2, initial=0.001))
+    j.wait_for_cursor("mail", last)
+
+    assert send.calls == [("1",)] * 4 + [("2",)] * 2
+    assert [line.values["attempt"] for line in log.named("consumer_failed")] == [1, 1]
+    assert [line.values["attempt"] for line in log.named("consumer_stuck")] == [2, 3]
+
+
+def test_saving_the_same_cursor_or_closing_ends_a_delay(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    order(j, "1")
+    call = consume(j, send := Stub(Boom()), retry=NO_RETRY)
+    wait_until(lambda: log.named("consumer_failed"))
+
+    j.save_cursor("mail", 0)
+    wait_until(lambda: len(log.named("consumer_failed")) == 2)
+    j.close()
+
+    assert (call.result(), send.count) == (None, 2)
+
+
+def test_saving_the_same_cursor_wins_over_a_running_round(j: Journal) -> None:
+    position = order(j, "1")
+    consume(j, str, intents=(intents := BlockingStub([])))
+    intents.wait_until_entered()
+
+    j.save_cursor("mail", 0)
+    intents.open()
+    j.wait_for_cursor("mail", position)
+
+    assert intents.count == 2
+
+
+def test_deleting_the_cursor_ends_the_consumer_with_an_error(j: Journal) -> None:
+    j.save_cursor("mail", order(j, "old"))
+    call = consume(j, send := Stub("sent"))
+    j.wait_for_cursor("mail", order(j, "new"))
+
+    j.delete_cursor("mail")
+
+    assert isinstance(call.error(), ValueError)
+    assert (send.calls, j.cursors()) == ([("new",)], [])
+
+
+def test_event_that_does_not_decode_blocks_until_it_is_skipped(open_journal: Open) -> None:
+    with open_journal() as untyped:
+        first, invalid, last = untyped.append_all("orders", [("1", 1), ("2", "two"), ("3", 3)])
+    j = open_journal(operation=int)
+    consume(j, send := Stub("sent"), retry=NO_RETRY)
+
+    j.wait_for_cursor("mail", first.position)
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("mail", invalid.position, timeout=0)
+    j.save_cursor("mail", invalid.position)
+    j.wait_for_cursor("mail", last.position)
+
+    assert send.calls == [("1",), ("3",)]
+
+
+@pytest.mark.lmdb
+def test_stored_error_is_redacted_and_does_not_outlive_erasure(open_journal: Open, path: Path) -> None:
+    log = RecordingLogger()
+    with open_journal(logger=log, redact=lambda text: text.replace("hunter2", "***")) as j:
+        position = order(j, "1")
+        consume(j, str, intents=raising(Boom("Annabel hunter2")), retry=NO_RETRY)
+        wait_until(lambda: log.named("consumer_failed"))
+    assert b"Annabel ***" in (path / "data.mdb").read_bytes()
+    assert "hunter2" not in repr(log.lines)
+
+    with journal.open(path) as j:
+        j.save_cursor("mail", position)
+        Admin(j).erase_stream("orders", actor="operator", reason="request")
+        j.vacuum()
+    assert b"Annabel" not in (path / "data.mdb").read_bytes()
+
+
+def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(open_journal: Open) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    position = order(j, "1")
+    consume(j, raising(Boom()), retry=NO_RETRY)
+    wait_until(lambda: log.named("consumer_failed"))
+
+    consume(j, str, "index")
+    j.wait_for_cursor("index", position)
+    j.delete_cursor("mail")
+    stop = j.recover(intents=mail(str, "index")).stopped
+
+    assert stop is not None
+    assert stop.reason == "orphaned"
+
+
+def test_effect_that_one_consumer_passed_still_protects_its_event(j: Journal) -> None:
+    position = order(j, "1")
+    consume(j, str, on_unresolved="pass")
+    j.wait_for_cursor("mail", position)
+    consume(j, str, "index")
+    j.wait_for_cursor("index", position)
+
+    with pytest.raises(errors.InvalidCompactionError):
+        j.compact("orders", position)
+
+
+@pytest.mark.slow
+def test_backlog_costs_one_commit_per_effect_and_waiting_costs_none(j: Journal) -> None:
+    *_, last = j.append_all("orders", [(str(number), 1) for number in range(300)])
+    before = j.stats().commits
+    consume(j, send := Stub("sent"))
+    j.wait_for_cursor("mail", last.position)
+    assert send.count == 300
+    assert j.stats().commits - before <= 330
+
+    j.step("unrelated", int)
+    before = j.stats().commits
+    j.wait(j.head(), timeout=0.3)
+    assert j.stats().commits == before
+
+    for number in range(200):
+        j.run_effect(("unrelated", number), int)
+    wait_until(lambda: j.cursor("mail") >= last.position + 1_000)
+
+
+@pytest.mark.slow
+@pytest.mark.lmdb
+def test_long_round_saves_its_progress(j: Journal) -> None:
+    first = order(j, "1")
+    order(j, "2")
+    slow, blocked = BlockingStub(), BlockingStub()
+    consume(j, Stub(slow, blocked))
+    slow.wait_until_entered()
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("mail", first, timeout=1.1)
+
+    slow.open()
+    j.wait_for_cursor("mail", first)
+    blocked.open()
+
+
+def test_all_waiting_calls_return_once_no_event_of_the_stream_is_unread(j: Journal) -> None:
+    position = order(j, "1")
+    other = j.append("users", 1, op_id="1").position
+    calls = start_together(8, lambda: j.wait_for_cursor("mail", other))
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("mail", other, timeout=0.02)
+
+    j.save_cursor("mail", position, stream="orders")
+
+    assert [call.result() for call in calls] == [None] * 8
+    with pytest.raises(errors.InvalidCursorError):
+        j.wait_for_cursor("mail", other + 1)
+
+
+@pytest.mark.slow
+def test_standby_takes_over_when_the_owner_is_killed(j: Journal, start_peer: Callable[..., Peer]) -> None:
+    owner = start_peer("consume")
+    j.wait_for_cursor("mail", order(j, "1"))
+    consume(j, send := Stub("sent"))
+    j.wait_for_cursor("mail", order(j, "2"))
+
+    owner.kill()
+    j.wait_for_cursor("mail", order(j, "3"), timeout=60)
+
+    assert send.calls == [("3",)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("interrupt", [KeyboardInterrupt, asyncio.CancelledError])
+@pytest.mark.lmdb
+def test_interrupted_consumer_is_taken_over_while_its_journal_is_open(
+    path: Path, start_peer: Callable[..., Peer], interrupt: type[BaseException]
+) -> None:
+    async def main() -> None:
+        async with journal.open_async(path) as j:
+            position = (await j.append("orders", 1, op_id="1")).position
+            if interrupt is KeyboardInterrupt:
+                call = BackgroundCall(lambda: j.sync.consume("mail", intents=raising(interrupt()), start="beginning"))
+                assert isinstance(call.error(), interrupt)
+            else:
+                task = asyncio.create_task(j.consume("mail", intents=mail(str), start="beginning"))
+                await j.wait_for_cursor("mail", position)
+                task.cancel()
+                with pytest.raises(interrupt):
+                    await task
+            await j.append("orders", 1, op_id="2")
+
+            start_peer("consume").expect("sent")
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_idle_consumer_handles_an_event_from_the_outbox(empty_postgres_journal: str) -> None:
+
+    with journal.open(empty_postgres_journal) as j:
+        consume(j, send := Stub("sent"))
+        j.wait_for_cursor("mail", order(j, "1"))
+        with connect(empty_postgres_journal) as connection, connection.transaction():
+            j.enqueue(connection, "orders", 1, op_id="2")
+
+        wait_until(lambda: send.calls == [("1",), ("2",)])
+
+
+@pytest.mark.slow
+@pytest.mark.lmdb
+@pytest.mark.not_on("win32", reason="an open file cannot be replaced")
+@pytest.mark.parametrize("is_async", [False, True])
+def test_consumer_of_an_app_outlasts_a_storage_failure_and_ends_with_the_app(path: Path, is_async: bool) -> None:
+    sent: list[str] = []
+    options: dict[str, Any] = {"intents": mail(sent.append), "start": "beginning"}
+    with contextlib.closing(App(path)) as app:
+        if is_async:
+            call = BackgroundCall(lambda: asyncio.run(app.journal_async.consume("mail", **options)))
+        else:
+            call = BackgroundCall(lambda: app.journal.consume("mail", **options))
+        app.journal.wait_for_cursor("mail", order(app.journal, "1"))
+        shutil.copy(path / "data.mdb", path / "copy")
+        (path / "copy").replace(path / "data.mdb")
+        with pytest.raises(errors.JournalClosedError):
+            order(app.journal, "2")
+
+        app.journal.wait_for_cursor("mail", order(app.journal, "2"))
+
+    assert (call.result(), sent) == (None, ["1", "2"])
+    journal.open(path).close()  # This would raise if the consumer had opened the app again.
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> None:
+    server = new_cluster()
+    with journal.open(server.url, wait_timeout=1, logger=(log := RecordingLogger())) as j:
+        consume(j, send := Stub("sent"))
+        j.wait_for_cursor("mail", order(j, "1"))
+        server.stop()
+        wait_until(lambda: log.named("consumer_failed"))
+        server.start()
+
+        with journal.open(server.url) as other:
+            other.wait_for_cursor("mail", order(other, "2"))
+
+    assert send.calls == [("1",), ("2",)]

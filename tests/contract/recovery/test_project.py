@@ -1,0 +1,142 @@
+"""`project`: keeping a read model."""
+
+import asyncio
+import contextlib
+import sqlite3
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Journal, Retry
+from journal.errors import InvalidCursorError
+from tests.support.stubs import Boom, RecordingLogger, Stub
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
+
+
+class View(list[Committed]):
+    """A read model that consists of the events themselves."""
+
+    def checkpoint(self) -> int:
+        return max((event.position for event in self.copy()), default=0)
+
+    def start(self, j: Journal, **options: Any) -> BackgroundCall[None]:
+        options = {"apply": self.extend, "checkpoint": self.checkpoint, "retry": Retry(initial=0.001), **options}
+        return BackgroundCall(lambda: j.project("view", **options))
+
+
+def test_read_model_gets_each_event_once_despite_failures_and_can_be_rebuilt(j: Journal) -> None:
+    events = j.append_all("s", [(str(number), number) for number in range(300)])
+    j.append("other", 1, op_id="1")
+    view = View()
+    checkpoint = Stub(Boom(), None, 10**6, 0, 0, Boom(), view.checkpoint)
+    view.start(j, stream="s", apply=Stub(Boom(), view.extend), checkpoint=checkpoint)
+    j.wait_for_cursor("view", j.head())
+    assert view == events
+
+    view.clear()
+    j.save_cursor("view", 0)
+    j.wait_for_cursor("view", j.head())
+
+    assert view == events
+
+
+def test_saved_cursor_moves_back_to_the_checkpoint_before_apply(j: Journal) -> None:
+    j.save_cursor("view", j.append("s", 1, op_id="1").position)
+
+    View().start(j, apply=(apply := BlockingStub(Boom())))
+    apply.wait_until_entered()
+
+    assert j.cursor("view") == 0
+    apply.open()
+
+
+def test_read_model_that_is_emptied_just_after_apply_is_rebuilt(j: Journal) -> None:
+    j.append_all("s", [("1", 1), ("2", 2)])
+    view = View(j.read(limit=1))
+
+    view.start(j, apply=Stub(lambda _: view.clear(), view.extend))
+    j.wait_for_cursor("view", j.head())
+
+    assert view == list(j.read())
+
+
+@pytest.mark.slow
+def test_apply_that_stores_no_checkpoint_is_not_repeated(open_journal: Callable[..., Journal]) -> None:
+    j = open_journal(logger=(log := RecordingLogger()))
+    j.append("s", 1, op_id="1")
+
+    with pytest.raises(ValueError, match="same transaction"):
+        j.project("view", apply=(apply := Stub(None)), checkpoint=lambda: 0)
+
+    assert (apply.count, log.only("consumer_stuck").values["consumer"]) == (1, "view")
+
+
+@pytest.mark.lmdb
+def test_checkpoint_that_a_restore_lost_fails_until_a_rebuild(
+    j: Journal, open_journal: Callable[..., Journal], tmp_path: Path
+) -> None:
+    j.backup(tmp_path / "backup")
+    lost = j.append("s", 1, op_id="lost")
+    view = View(j.read())
+    restored = open_journal(tmp_path / "backup", logger=(log := RecordingLogger()))
+    new = restored.append_all("s", [("1", 1), ("2", 2)])
+    with pytest.raises(InvalidCursorError):
+        restored.wait_for_cursor("view", lost.position, timeout=0)
+
+    view.start(restored)
+    wait_until(lambda: log.named("consumer_failed"))
+    assert view == [lost]
+    view.clear()
+    restored.wait_for_cursor("view", new[-1].position)
+
+    assert view == new
+
+
+def test_functions_can_use_a_connection_of_the_calling_thread() -> None:
+    def keep_view() -> None:
+        with contextlib.closing(sqlite3.connect(":memory:")) as db:
+            j.project(
+                "view",
+                apply=lambda events: db.execute(f"PRAGMA user_version = {events[-1].position}"),
+                checkpoint=lambda: db.execute("PRAGMA user_version").fetchone()[0],
+            )
+
+    with journal.open(":memory:") as j:
+        call = BackgroundCall(keep_view)
+        j.wait_for_cursor("view", j.append("s", 1, op_id="1").position)
+
+    assert call.result() is None
+
+
+@pytest.mark.parametrize("ending", ["cancel", "close"])
+def test_cancelling_or_closing_waits_for_apply(path: Path, ending: str) -> None:
+    view = View()
+    entered, proceed = asyncio.Event(), asyncio.Event()
+
+    async def apply(events: list[Committed]) -> None:
+        entered.set()
+        await proceed.wait()
+        view.extend(events)
+
+    async def main() -> None:
+        async with journal.open_async(path) as j:
+            event = await j.append("s", 1, op_id="1")
+            task = waiter = asyncio.create_task(j.project("view", apply=apply, checkpoint=view.checkpoint))
+            await entered.wait()
+            if ending == "cancel":
+                task.cancel()
+            else:
+                waiter = asyncio.create_task(j.close())
+            await asyncio.wait([waiter], timeout=0.05)
+            assert not waiter.done()
+
+            proceed.set()
+            await asyncio.wait([task, waiter])
+
+            assert view == [event]
+            assert task.cancelled() if ending == "cancel" else task.result() is None
+
+    asyncio.run(main())
