@@ -569,7 +569,7 @@ class Admin:
         your explanation; both are logged, and stored with each erased job.
 
         If a `Reducer` computes a state from the stream, the saved state is deleted too. `Journal.load` and
-        `Journal.append` then raise `CorruptRecordError` until you call `Journal.reset`.
+        `Journal.append` then raise `StateErasedError` until you call `Journal.reset`.
         """
         return self._act("erase", erasure.erase_stream(self._ctx, stream, actor, reason), actor, reason, stream=stream)
 

@@ -441,6 +441,7 @@ class Journal(JournalBase):
             TypeError: The journal was opened without `state`.
             ValueError: The stream is private: it holds a handler's jobs.
             InvalidOperationError: An event cannot be decoded, or the reducer raised.
+            StateErasedError: `Admin.erase_stream` has erased the stream.
             CorruptRecordError: A record is corrupt. Also raised if `compact` has deleted old events and no saved state
                 fits this reducer.
         """

@@ -23,6 +23,7 @@ MESSAGES = [
     (errors.InvalidCursorError(9, 4), "from 0 to 4"),
     (errors.CompactedCursorError(1, 4), "read each stream"),
     (errors.CompactedCursorError(1, 4, "s"), "start from 4"),
+    (errors.StateErasedError("s"), "stream 's' was erased"),
     (errors.InvalidCompactionError("s", "why", "mailer", "k"), "cannot drop operations of stream 's': why"),
     (
         errors.EffectUnresolvedError("k", "run-failed", error="OSError"),

@@ -37,6 +37,7 @@ from journal.errors import (
     InvalidOperationError,
     JobNotFoundError,
     OperationRefusedError,
+    StateErasedError,
 )
 from journal.values import Finding, OutboxEntry
 
@@ -46,6 +47,7 @@ _REFUSALS: Final = (
     InvalidOperationError,
     JobNotFoundError,
     OperationRefusedError,
+    StateErasedError,
     TypeError,
     TypeMismatchError,
     ValueError,

@@ -22,7 +22,7 @@ from journal._core.requests import Callback, Read, Steps
 from journal._core.validation import check_stream
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode
-from journal.errors import CorruptRecordError, InvalidOperationError
+from journal.errors import CorruptRecordError, InvalidOperationError, StateErasedError
 from journal.values import Committed, Cursor, Envelope, Finding, Loaded
 
 
@@ -198,9 +198,7 @@ class Projector:
 
     def _choose_start(self, epoch: Epoch, cached: State | None, snapshot: SnapshotRow | None) -> State:
         if epoch.is_state_erased:
-            raise CorruptRecordError(
-                None, "its state was erased", stream=self._stream, advice="reset the stream to reuse it"
-            )
+            raise StateErasedError(self._stream)
         state = _latest(epoch, cached, self.restore(snapshot, upgrade=cached is None and epoch.last_dropped > 0))
         if state is not None or not epoch.last_dropped:
             return state or self.initial(epoch)

@@ -11,7 +11,6 @@ from journal._format.records import OutboxRow
 from journal._store import REFUSED, encode
 from journal.admin import Admin
 from journal.errors import (
-    CorruptRecordError,
     EffectConflictError,
     EffectPrunedError,
     InvalidCompactionError,
@@ -193,7 +192,9 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_low_level_effects(mailer
         assert isinstance(j.append("bob", MARKER, op_id="1"), AlreadyCommitted)
         assert list(j.verify()) == []
         j.compact("bob", j.head())
-        with pytest.raises(CorruptRecordError, match="erased"):  # The cached state must not be saved again.
+        with pytest.raises(journal.StateErasedError, match="'bob'"):
+            j.load("bob")
+        with pytest.raises(journal.StateErasedError):  # The cached state must not be saved again.
             j.append("bob", "new", op_id="3")
         j.vacuum()
         assert not is_stored(mailer.location)
