@@ -1072,7 +1072,7 @@ class Journal(JournalBase):
         nothing happens and the result is 1.
 
         Raises:
-            InvalidCompactionError: The stream has an unfinished job.
+            InvalidCompactionError: The stream has an unfinished job, or an event that a saved cursor has not reached.
         """
         return self._run(compaction.reset(self._ctx, stream))
 

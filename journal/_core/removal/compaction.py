@@ -229,6 +229,9 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return _store.Write(answer=epoch.number)
         needed.check_finished(reader, stream, reader.head())
+        last = reader.last_operation(stream, reader.head())
+        if last > max(epoch.start, epoch.floor):
+            needed.check_read(read_cursors(reader), stream, epoch, last)
         record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position, epoch.is_private)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 

@@ -55,7 +55,7 @@ from journal._store import (
     pack_u64,
     scan_all,
 )
-from journal.errors import EffectConflictError, InvalidCompactionError, JobConflictError, describe_key
+from journal.errors import EffectConflictError, JobConflictError, describe_key
 
 _BATCH_OPERATIONS: Final = 32
 """Operations per write. This bounds how long other writers wait."""
@@ -237,9 +237,7 @@ class _Plan:
         if operation.epoch < epoch.number:
             return
         behind = [saved for saved in read_cursors(self.reader) if saved.cursor < position]
-        for saved in needed.cursors_of(behind, stream, epoch):
-            problem = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
-            raise InvalidCompactionError(stream, problem, saved.name)
+        needed.check_read(behind, stream, epoch, position)
         handlers = [each.name.removeprefix(job_reading.CURSOR_PREFIX) for each in behind if each.stream == stream]
         names = [job_reading.JobName(handler, operation.op_id) for handler in handlers]
         for job in filter(None, job_reading.find_jobs(self.reader, names)):

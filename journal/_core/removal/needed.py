@@ -129,6 +129,14 @@ def cursors_of(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch) -> lis
     return [saved for saved in own if not saved.name.startswith(reading.CURSOR_PREFIX)]
 
 
+def check_read(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch, position: int) -> None:
+    """Raise `InvalidCompactionError` if a saved cursor has not reached a stream's operation at `position`."""
+    for saved in cursors_of(cursors, stream, epoch):
+        if saved.cursor < position:
+            reason = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
+            raise InvalidCompactionError(stream, reason, saved.name)
+
+
 def effects_needing_operations(
     reader: Reader, may_be_corrupt: Callable[[bytes], bool] = lambda _: False
 ) -> Iterator[tuple[int, bytes, str]]:

@@ -654,8 +654,8 @@ def test_reset_stream_recovers_from_any_cursor(j: Journal) -> None:
         return [Intent(c.effect_key("mail"), run)]
 
     assert j.recover(intents=intents) == 2
-    j.save_cursor("reader", 1, stream="s")
     j.reset("s")
+    j.save_cursor("reader", 1, stream="s")
     position = j.append("s", {"n": 1}, op_id="op-1").position
 
     assert j.recover(j.cursor("reader"), intents=intents, stream="s") == position
@@ -685,6 +685,23 @@ def test_resetting_unknown_stream_writes_nothing(j: Journal) -> None:
         j.reset(1)  # type: ignore[arg-type]  # deliberately invalid
 
 
+@pytest.mark.parametrize("stream", [None, "cart"])
+def test_reset_is_refused_until_saved_cursors_have_reached_the_last_operation(j: Journal, stream: str | None) -> None:
+    j.save_cursor("mail", 0, stream=stream)
+    j.save_cursor("unrelated", 0, stream="clicks")
+    checkout = j.append("cart", "checked out", op_id="1")
+    j.append("clicks", 1, op_id="1")
+
+    with pytest.raises(InvalidCompactionError) as caught:
+        j.reset("cart")
+    assert caught.value.cursor == "mail"
+
+    j.save_cursor("mail", checkout.position, stream=stream)
+    assert j.reset("cart") == 2
+    j.save_cursor("mail", 0, stream=stream)
+    assert j.reset("cart") == 3  # No operation is left to read.
+
+
 def test_each_reset_increments_epoch(j: Journal, open_journal: Callable[..., Journal]) -> None:
     fill(j, 1)
     assert [j.reset("s"), j.reset("s")] == [2, 3]
@@ -701,9 +718,9 @@ def test_each_reset_increments_epoch(j: Journal, open_journal: Callable[..., Jou
 
 def test_earlier_epochs_do_not_block_compaction(j: Journal) -> None:
     committed = fill(j)
-    j.save_cursor("reader", 0)
     leave_open(j, committed[0].effect_key("mail"))
     j.reset("s")
+    j.save_cursor("reader", 0)
     size = j.head()
 
     assert j.compact("s", size) == size

@@ -215,6 +215,10 @@ class Model:
     def reset(self, stream: str) -> int:
         if stream not in self.streams():
             return 1
+        for name, cursor in self.cursors.items():
+            is_behind = any(o.position > max(cursor, self.floor(stream)) for o in self.present(stream))
+            if is_behind and self.cursor_streams[name] in (None, stream):
+                raise ExpectedError("InvalidCompactionError", stream=stream)
         self.epochs[stream] = self.epochs.get(stream, 1) + 1
         self.floors.pop(stream, None)
         self._add_other_record()
