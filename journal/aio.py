@@ -859,9 +859,10 @@ class AsyncJournal(JournalBase):
         """Return the point from which a stream (a named list of events) can still be read, or 0 if nothing was deleted.
 
         `compact` deletes a stream's oldest events, and a read that would include them raises an error. To read all that
-        are left, pass the result to `read` as `after`.
+        are left, pass the result to `read` as `after`, with the same stream.
 
-        Without `stream`, the result is the latest such point of all streams.
+        Without `stream`, the result is the latest such point of all streams. Do not start a new reader there, because it
+        would skip the earlier events of every other stream.
 
         This is the async form of `Journal.floor`, which has the details.
         """

@@ -1056,8 +1056,10 @@ class Journal(JournalBase):
         """Return the point from which a stream (a named list of events) can still be read, or 0 if nothing was deleted.
 
         `compact` deletes a stream's oldest events, and a read that would include them raises an error. To read all that
-        are left, write `j.read("orders", after=j.floor("orders"))`. Without `stream`, the result is the latest such
-        point of all streams.
+        are left, write `j.read("orders", after=j.floor("orders"))`.
+
+        Without `stream`, the result is the latest such point of all streams. Do not start a new reader there, because it
+        would skip the earlier events of every other stream.
         """
         return self._read(log_reading.floor, stream)
 

@@ -50,7 +50,8 @@ def compact(
     )
     for cursor in behind:
         common.warn(
-            f"saved cursor {common.format_key(cursor)} is no longer usable; move it to {floor} or later with Journal.save_cursor()"
+            f"saved cursor {common.format_key(cursor)} is no longer usable; move it to {floor} or later with "
+            "Journal.save_cursor(), but first handle the earlier operations of any other stream that it reads"
         )
 
 
