@@ -53,7 +53,7 @@ def open(  # noqa: A001 - used as journal.open
     state: Reducer | None = None,
     validate: Callable[[Any, Any], Any] | None = None,
     authorize: Callable[[str, Any, Any], bool | str] | None = None,
-    upcast: Mapping[str | int, Callable[[Any], Any]] | None = None,
+    upcast: Mapping[str | int | None, Callable[[Any], Any]] | None = None,
     readonly: bool = False,
     create: bool = True,
     map_size: int = MAP_BYTES_DEFAULT,
@@ -93,7 +93,8 @@ def open(  # noqa: A001 - used as journal.open
             string with the reason to reject it.
         upcast: Keeps old operations readable after you remove their type from `operation`. Each key is the msgspec
             `tag` (the type name stored in the JSON) of a removed type. Its value is a function that takes the stored
-            JSON and returns the JSON of a newer type.
+            JSON and returns a value of a newer type, or its JSON. The key `None` selects the events that were stored
+            without a tag, and requires `operation`.
         readonly: Reject all writes.
         create: Create the journal if it does not exist.
         map_size: The address space that a local journal reserves for its data file at first, in bytes. It grows

@@ -67,7 +67,7 @@ class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
     state: hooks.Reducer | None
     validate: Callable[[Any, Any], Any] | None
     authorize: Callable[[str, Any, Any], bool | str] | None
-    upcast: Mapping[str | int, Callable[[Any], Any]] | None
+    upcast: Mapping[str | int | None, Callable[[Any], Any]] | None
     readonly: bool
     create: bool
     map_size: int

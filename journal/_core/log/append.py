@@ -211,7 +211,7 @@ def encode_operation(schema: Schema, stream: str, op_id: str, operation: Any) ->
     try:
         draft = schema.type_codec.dump(operation, VALUE_BYTES_MAX)
         if schema.upcasts:
-            draft = draft[0], schema.decode(draft[0])
+            draft = draft[0], schema.upcast_new(*draft)
     except (ValueRejectedError, TypeMismatchError) as error:
         raise InvalidOperationError(stream, op_id, str(error)) from error
     return draft

@@ -123,7 +123,7 @@ class Hooks:
         state: Reducer | None,
         validate: Callable[[Any, Any], object] | None,
         authorize: Callable[[str, Any, Any], bool | str] | None,
-        upcast: Mapping[str | int, Callable[[Any], Any]] | None,
+        upcast: Mapping[str | int | None, Callable[[Any], Any]] | None,
     ) -> None:
         if state is not None:
             if not isinstance(state, Reducer):
@@ -134,6 +134,8 @@ class Hooks:
         if authorize is not None:
             check_function(authorize, "authorize", ("actor", "operation", "state"))
         self.schema = Schema(codec, operation, _check_upcasts(upcast), redact)
+        if None in self.schema.upcasts and self.schema.type_codec.type is Any:
+            raise TypeError("upcast[None] would also convert new events; declare their tagged types with operation=")
         self.reducer = state
         self.state_codec = codec.json if state is None else codec.of(state.type, "Reducer: type")
         self.has_checks = validate is not None or authorize is not None
@@ -195,14 +197,16 @@ def _invalid(subject: Subject, reason: str) -> InvalidOperationError:
     return InvalidOperationError(stream, op_id, reason, position, was_read=position is not None)
 
 
-def _check_upcasts(upcast: Mapping[str | int, Callable[[Any], Any]] | None) -> dict[str | int, Callable[[Any], Any]]:
+def _check_upcasts(
+    upcast: Mapping[str | int | None, Callable[[Any], Any]] | None,
+) -> dict[str | int | None, Callable[[Any], Any]]:
     if upcast is None:
         return {}
     if not isinstance(upcast, Mapping):
         raise TypeError(f"upcast must be a mapping from old tags to functions, not {type(upcast).__name__}")
     for tag, function in upcast.items():
-        if type(tag) not in (str, int):
-            raise TypeError(f"upcast tag must be a str or an int, not {type(tag).__name__}: {tag!r}")
+        if tag is not None and type(tag) not in (str, int):
+            raise TypeError(f"upcast tag must be a str, an int or None, not {type(tag).__name__}: {tag!r}")
         check_function(function, f"upcast[{tag!r}]", ("operation",))
     return {tag: partial(as_hook, function) for tag, function in upcast.items()}
 

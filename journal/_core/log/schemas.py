@@ -30,7 +30,7 @@ class Schema:
         self,
         codec: Codec,
         operation: Any,
-        upcasts: dict[str | int, Callable[[Any], Any]],
+        upcasts: dict[str | int | None, Callable[[Any], Any]],
         redact: Callable[[str], str] | None,
     ) -> None:
         operation = Any if operation is None else operation
@@ -57,6 +57,17 @@ class Schema:
         if self.upcasts and self._tag_of(value := decode_json(payload)) in self.upcasts:
             return self._upcast(value)
         return self._load(payload)
+
+    def upcast_new(self, payload: bytes, operation: Any) -> Any:
+        """Return a new operation as it will be read. Raise `TypeMismatchError` if it would be mistaken for an old one."""
+        decoded = self.decode(payload)
+        looks_old = None in self.upcasts and self._tag_of(decode_json(payload)) is None
+        if looks_old and self.fingerprint(decoded) != self.fingerprint(operation):
+            raise TypeMismatchError(
+                f"{type(operation).__name__} is stored without a tag, so upcast[None] would change it; "
+                "declare it as a msgspec.Struct with a tag"
+            )
+        return decoded
 
     def decode_page(self, operations: list[bytes]) -> list[Committed] | None:
         """Decode an `OperationPage` in one step. Return `None` if it has to be decoded one operation at a time."""
@@ -105,6 +116,8 @@ class Schema:
     def _upcast(self, value: Any) -> Any:
         seen = []
         while (tag := self._tag_of(value)) in self.upcasts:
+            if tag is None and seen:  # `None` selects stored operations, and not the results of an upcast.
+                break
             if tag in seen:
                 raise TypeMismatchError(f"upcast has a cycle at tag {tag!r}")
             seen.append(tag)

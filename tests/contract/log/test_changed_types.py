@@ -1,7 +1,9 @@
 """Stored values keep their meaning when the declared types change."""
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass, make_dataclass
+from pathlib import Path
 from typing import Any
 
 import attrs
@@ -9,7 +11,7 @@ import msgspec
 import pydantic
 import pytest
 
-from journal import IdentityConflictError, Journal, Reducer
+from journal import App, IdentityConflictError, Journal, Reducer
 from journal.errors import InvalidOperationError
 
 Open = Callable[..., Journal]
@@ -95,3 +97,43 @@ def test_type_field_of_another_party_is_kept(open_journal: Open) -> None:
     j.append("webhooks", webhook, op_id="1")
 
     assert [each.operation for each in j.read()] == [webhook]
+
+
+@pytest.mark.parametrize("convert", [lambda old: Paid(old["cents"]), lambda old: {"$type": "Paid", **old}])
+def test_upcast_of_none_reads_events_from_before_the_second_type(open_journal: Open, convert: Any) -> None:
+    with open_journal(operation=Paid) as j:
+        j.append("ann", Paid(5), op_id="1")
+    with open_journal(operation=Paid | Refunded) as j, pytest.raises(InvalidOperationError, match="None selects"):
+        list(j.read())
+    j = open_journal(operation=Paid | Refunded, upcast={None: convert})
+    j.append("ann", Refunded(5), op_id="2")
+
+    assert [each.operation for each in j.read()] == [Paid(5), Refunded(5)]
+    assert j.append("ann", Paid(5), op_id="1").repeated
+    with pytest.raises(IdentityConflictError):
+        j.append("ann", Refunded(5), op_id="1")
+
+
+def test_upcast_of_none_converts_only_old_events_and_only_once(open_journal: Open) -> None:
+    with open_journal() as j:
+        j.append_all("ann", [("1", {"cents": 5}), ("2", {"type": "gift"})])
+    j = open_journal(
+        operation=Paid, upcast={None: lambda old: {"cents": old["cents"] * 100}, "gift": lambda _: {"cents": 1}}
+    )
+
+    with pytest.raises(InvalidOperationError, match="would change it"):
+        j.append("ann", Paid(7), op_id="3")
+    assert [each.operation for each in j.read()] == [Paid(500), Paid(1)]
+
+
+def test_upcast_of_none_leaves_the_inputs_of_jobs_alone(tmp_path: Path) -> None:
+    app = App(tmp_path / "journal", operation=Paid | Refunded, upcast={None: lambda old: Paid(old["cents"])})
+    with closing(app):
+
+        @app.handler
+        def welcome(name: str) -> str:
+            return f"Hello, {name}"
+
+        job = welcome.submit("Ann", id="1")
+        app.recover()
+        assert job.result(0) == "Hello, Ann"

@@ -672,7 +672,7 @@ async def async_hook(*_: Any) -> Any:
         {"authorize": "all"},
         {"upcast": [async_hook]},
         {"upcast": {True: apply_entry}},
-        {"upcast": {None: apply_entry}},
+        {"upcast": {None: lambda old: old}},
         {"upcast": {"old": "new"}},
     ],
 )
