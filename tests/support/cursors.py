@@ -18,6 +18,7 @@ def check_valid(j: Journal, cursor: int, *, unread: list[str]) -> None:
     assert [each.op_id for each in j.read(after=cursor)] == unread
     assert [each.op_id for each in itertools.islice(j.follow(after=cursor), len(unread))] == unread
     j.save_cursor("checked", cursor)
+    j.wait_for_cursor("checked", cursor, timeout=0)
     j.delete_cursor("checked")
     _check_recovery(j, cursor, unread)
 
@@ -29,6 +30,7 @@ def check_lost(j: Journal, cursor: int, *, backup_head: int, unread: list[str]) 
         lambda: list(j.read("empty", after=cursor)),
         lambda: next(j.follow(after=cursor)),
         lambda: j.save_cursor("checked", cursor),
+        lambda: j.wait_for_cursor("checked", cursor, timeout=0),
         lambda: j.compact("s", cursor),
     ]
     for call in calls:

@@ -33,6 +33,7 @@ class OwnedCursor:
         self.row = CursorRow(0, self.stream, 0)
         self.position = 0
         self._ctx = ctx
+        self._restored_at: int | None = None  # as it was at the claim
 
     def create(self, position: int) -> Steps[None]:
         """Save the cursor without an owner, unless another process has just created it."""
@@ -40,6 +41,7 @@ class OwnedCursor:
 
     def claim(self) -> Steps[bool]:
         """Try to become the owner, and return whether that succeeded."""
+        self._restored_at = self._ctx.store.restored_at
         row = yield Read(self._read_if_free, is_long=True)
         if row is None:
             return False
@@ -92,15 +94,19 @@ class OwnedCursor:
         return row if row.owner == store.owner or not is_running(store, row) else None
 
     def _swap(self, old: CursorRow | None, new: CursorRow) -> Steps[bool]:
-        """Replace the row if it is still `old`, and return whether it was. Write nothing if the two are equal."""
+        """Replace the row if it is still `old`, and return whether it was. Write nothing if the two are equal.
+
+        This also fails after a failover since the claim, which may have lost the new position but left the row as it was.
+        """
         if new == old:
             return True
 
         def decide(reader: _store.Reader, _: object) -> _store.Write:
-            return self._write(new) if self.read(reader) == old else _store.Write()
+            write = self._write(new) if self.read(reader) == old else _store.Write()
+            return replace(write, restored_at=self._restored_at)
 
-        receipt: _store.Receipt = yield _store.Decision(decide)
-        return bool(receipt.write.rows)
+        result = yield _store.Decision(decide)
+        return isinstance(result, _store.Receipt) and bool(result.write.rows)
 
     def _write(self, row: CursorRow) -> _store.Write:
         # A cursor may have to advance before a full journal can be compacted.
@@ -108,7 +114,7 @@ class OwnedCursor:
 
 
 class CursorChangedError(Exception):
-    """Ends a round or a wait, because the cursor was saved from outside, deleted or taken over."""
+    """Ends a round or a wait, because the cursor was saved from outside, deleted, taken over or lost in a failover."""
 
 
 def is_running(store: _store.Store, row: CursorRow) -> bool:

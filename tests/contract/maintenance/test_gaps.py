@@ -3,16 +3,18 @@
 import itertools
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import journal
-from journal import Journal
+from journal import Intent, Journal
 from journal.errors import CorruptRecordError, InvalidCursorError
 from tests.support.cursors import append, check_lost, check_valid
 from tests.support.postgres import sql
+from tests.support.threads import BackgroundCall
 
 Open = Callable[..., Journal]
 
@@ -61,6 +63,22 @@ def test_second_restore_of_a_backup_loses_the_cursors_of_the_first(restore: Open
 
     for cursor in cursors:
         check_lost(second, cursor, backup_head=1, unread=["new"])
+
+
+def test_consumer_handles_the_new_events_after_each_restore(restore: Open, path: Path, tmp_path: Path) -> None:
+    sent: list[str] = []
+
+    def intents(event: journal.Committed) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), lambda: sent.append(event.op_id))]
+
+    for target, op_id in [(tmp_path / "first", "first"), (path, "second")]:
+        with restore(target) as j:
+            j.confirm_restored()
+            consumer = BackgroundCall(partial(j.consume, "saved", intents=intents))
+            j.wait_for_cursor("saved", append(j, op_id))
+        consumer.result()
+
+    assert sent == ["first", "second"]
 
 
 def test_gap_survives_pruning_rebuilding_and_another_restore(restore: Open, tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from tests.support.cursors import append, check_lost, check_valid
 from tests.support.journals import leave_open, phases
 from tests.support.postgres import Cluster, run, sql
 from tests.support.provider import FileProvider
+from tests.support.stubs import RecordingLogger
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 Restore = Callable[[], None]
@@ -134,6 +135,47 @@ def test_no_cursor_skips_an_event_after_a_failover(
     check_valid(j, j.cursor("saved"), unread=["new"])
     j.append("other", {}, op_id="first")
     assert unaffected.result().op_id == "first"
+
+
+def test_running_consumers_skip_nothing_after_a_failover(
+    proxy: Proxy, copy_server: Callable[[str], Restore], open_journal: Open
+) -> None:
+    j = open_journal(proxy.url, logger=(log := RecordingLogger()))
+    sent: list[str] = []
+    view: list[Committed] = []
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), lambda: sent.append(event.op_id))]
+
+    def apply(events: list[Committed]) -> None:
+        view.extend(events)
+        if events[-1].op_id == "lost":  # The standby has this consumer's cursor, but not the event.
+            j.wait_for_cursor("mails", events[-1].position)
+            restore()
+
+    consumers = [
+        BackgroundCall(lambda: j.consume("mails", intents=intents, start="beginning")),
+        BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: view[-1].position if view else 0)),
+    ]
+    kept = append(j, "kept")
+    for name in ("mails", "view"):
+        j.wait_for_cursor(name, kept)
+    restore = copy_server("replica")
+    append(j, "lost")
+
+    wait_until(lambda: any("InvalidCursorError" in line.values.get("error", "") for line in log.lines))
+    assert j.cursor("view") == kept
+    j.confirm_restored()
+    new = append(j, "new")
+    view.clear()
+    j.save_cursor("view", 0)
+    for name in ("mails", "view"):
+        j.wait_for_cursor(name, new)
+    j.close()
+
+    assert [consumer.result() for consumer in consumers] == [None, None]
+    assert sent == ["kept", "lost", "new"]
+    assert [event.op_id for event in view] == ["kept", "new"]
 
 
 def test_success_is_recorded_if_a_failover_lost_its_intent(
