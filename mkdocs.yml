@@ -95,6 +95,7 @@ nav:
       - production/upgrade.md
   - The event journal:
       - Tutorial: event-journal/index.md
+      - event-journal/service.md
       - event-journal/effects.md
       - event-journal/state.md
       - event-journal/compact.md
