@@ -39,7 +39,7 @@ def mail(order: Order, kind: str) -> None:
         smtp.sendmail("shop@example.org", order.email, f"Subject: {kind}\r\n\r\n{order.id}")
 
 
-@app.handler("orders")
+@app.handler
 def fulfil(order: Order) -> None:
     try:
         charge(order)

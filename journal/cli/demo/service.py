@@ -48,7 +48,7 @@ def declare_handler(app: App, client: Client, retry: Retry) -> Handler[Delivery,
     def cancel(delivery_id: str) -> str:
         return call("cancel", delivery_id)
 
-    @app.handler("webhooks", retry=retry)
+    @app.handler(retry=retry)
     def notify(delivery: Delivery) -> None:
         effects = {Kind.IDEMPOTENT: idempotent, Kind.QUERYABLE: queryable, Kind.CANCELLABLE: cancellable}
         effects[Kind.for_delivery(delivery.delivery)](delivery.delivery)

@@ -148,7 +148,7 @@ class Trial:
         if self.service == "journal":
             with journal.open(self._location, readonly=True, create=False) as j:
                 records = {record.key[2]: record for record in j.effects()}  # key[2] is the op_id.
-                problems["missing or extra operations"] = abs(len(list(j.read())) - len(ids))
+                problems["missing or extra operations"] = abs(len(list(j.read("notify"))) - len(ids))
                 problems["unfinished effects"] = len(j.unfinished())
                 problems["problems found by verify"] = len(list(j.verify()))
         providers = {}
