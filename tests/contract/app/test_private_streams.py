@@ -184,7 +184,6 @@ def test_removal_of_jobs_ignores_a_cursor_of_all_streams_and_leaves_it_valid(new
     else:
         Admin(j).erase_stream("welcome", actor="operator", reason="request")
     handler.submit("Bob", id="2")
-    j.rebuild()
     assert [each.operation for each in j.read()] == [Paid(1)]
     assert j.floor() == 0
 
