@@ -340,6 +340,7 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
             - `compaction`, `reset`, `pruned`, `tombstones`: a note that old records were deleted or hidden.
             - `gap`: the numbers from `first` to its own were skipped after a restore.
             - `replica`: the first use of a `replica` name in `Journal.append`.
+            - `private`: a note that a stream holds the jobs of a handler instead of events.
             - `corrupt`: a record that cannot be read.
         at: When it was stored, in nanoseconds since the Unix epoch.
         fields: The record's content by field name. Values are plain JSON, except that a key can be a tuple. An
