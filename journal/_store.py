@@ -22,7 +22,7 @@ from journal._format.packing import (
     encode as encode,
     pack_u64 as pack_u64,
 )
-from journal._format.records import GAP_END_MIN, LogRecord, OperationRecord, RestoredRow
+from journal._format.records import GAP_END_MIN, GapRecord, LogRecord, OperationRecord, RestoredRow
 from journal._format.tables import (
     CURSORS as CURSORS,
     DATA_TABLES as DATA_TABLES,
@@ -449,7 +449,7 @@ def count_records(reader: Reader, through: int) -> int:
     """Return how many records were committed up to the one at a position. Each readable gap counts as one."""
     if through < GAP_END_MIN:
         return through
-    rows = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))
+    rows: Iterator[Row[GapRecord]] = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))
     return through - sum(row.position - row.record.first for row in rows if row.problem is None)
 
 
