@@ -34,6 +34,9 @@ def welcome(name: str) -> str:
     return f"Hello, {name}"
 
 
+def ignore(value: Any) -> None: ...
+
+
 @pytest.fixture
 def new_app(path: Path) -> Iterator[NewApp]:
     """Return a function that closes the previous app, and returns another on the same journal."""
@@ -113,7 +116,7 @@ def test_handler_without_annotation_gets_the_operation_type_and_upcasts(new_app:
 
 @pytest.mark.parametrize("option", TYPED)
 def test_typed_handle_refuses_events_in_a_private_stream(new_app: NewApp, option: str) -> None:
-    new_app().handler(name="refund")(lambda _: None).submit({"type": "Paid", "cents": 1}, id="repeated")
+    new_app().handler(name="refund")(ignore).submit({"type": "Paid", "cents": 1}, id="repeated")
     j = new_app(**{option: TYPED[option]}).journal
     event = Paid(1) if option == "operation" else {"type": "Paid", "cents": 1}
     for op_id in ("repeated", "new"):
@@ -200,7 +203,7 @@ def test_cursor_that_names_a_private_stream_protects_it(app: App) -> None:
 def test_retention_of_a_typed_app_deletes_jobs_but_no_events(new_app: NewApp, options: dict[str, Any]) -> None:
     clock = ManualClock()
     app = new_app(clock=clock, retention=60, **options)
-    app.handler("ann", name="receipt")(lambda _: None).submit(Paid(1), id="1")
+    app.handler("ann", name="receipt")(ignore).submit(Paid(1), id="1")
     app.journal.save_cursor("view", app.journal.head())
     app.handler(welcome).submit("Ann", id="1")
     app.recover()

@@ -138,7 +138,7 @@ def test_tests_on_postgres_do_not_open_the_real_journal(runner: str, postgres_se
 def test_open_app_leaves_the_real_journal_only_while_tests_run() -> None:
     run(sys.executable, "-c", OWN_RUNNER)
     with journal.open("shop.journal") as real:
-        assert [operation.op_id for operation in real.read()] == ["after the tests"]
+        assert [entry.fields["op_id"] for entry in real.log() if entry.kind == "operation"] == ["after the tests"]
 
 
 def test_importing_pytest_django_does_not_replace_the_real_journal() -> None:
@@ -150,7 +150,7 @@ fulfil.submit((1, "real"), id="1")
 """
     run(sys.executable, "-c", program)
     with journal.open("shop.journal") as real:
-        assert [operation.op_id for operation in real.read()] == ["1"]
+        assert [entry.fields["op_id"] for entry in real.log() if entry.kind == "operation"] == ["1"]
 
 
 def test_switch_to_memory_is_logged_once() -> None:
