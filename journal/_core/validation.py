@@ -84,6 +84,8 @@ def check_bool(value: Any, name: str) -> None:
 
 def check_iterable(items: Any, name: str) -> Iterable[Any]:
     """Return an iterable that is not a string."""
+    if type(items) is list:  # Every `append` passes one, and the test for `Iterable` is slow.
+        return items
     if isinstance(items, str | bytes) or not isinstance(items, Iterable):
         raise TypeError(f"{name} must be a list or another iterable, not {type(items).__name__}")
     return items

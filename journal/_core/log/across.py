@@ -61,7 +61,7 @@ def append_across(
     results = yield from commit_operations(ctx, hooks, operations, expected, commit=commit, is_indivisible=True)
     for target in jobs.values():
         target.notify()
-    return [results[operation] for operation in operations]
+    return results
 
 
 def _check_expected(expected: Mapping[str, int] | None) -> dict[str, int]:

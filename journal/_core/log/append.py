@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final
 from uuid import UUID
 
@@ -40,6 +41,7 @@ A cache miss only makes `append` try its write a second time.
 Draft = tuple[bytes, Any]
 """An operation's payload, and the value decoded from it."""
 _Result = Committed | AlreadyCommitted
+_is_private: Final = attrgetter("is_private")
 
 
 class NewOperation(msgspec.Struct, eq=False, gc=False):
@@ -89,31 +91,38 @@ def append(  # noqa: PLR0917 - the parameters of `Journal.append_all`
         commit, parent = operations.commit, operations.parent
     else:
         op_ids, drafts = encode_operations(schema, stream, operations)
-    new = {op_id: NewOperation(stream, op_id, actor, draft, schema, may_be_job) for op_id, draft in drafts.items()}
+    distinct = []
+    for op_id, draft in drafts.items():
+        distinct.append(NewOperation(stream, op_id, actor, draft, schema, may_be_job))
     results = yield from commit_operations(
-        ctx, hooks, new.values(), sequences, replica=replica, commit=commit, parent=parent
+        ctx, hooks, distinct, sequences, replica=replica, commit=commit, parent=parent
     )
+    return results if len(results) == len(op_ids) else _with_duplicates(results, op_ids)
+
+
+def _with_duplicates(results: list[_Result], op_ids: list[str]) -> list[_Result]:
+    """Return the result for each op_id, marked as repeated from its second occurrence on."""
+    by_id = {result.op_id: result for result in results}
     ordered = []
     for op_id in op_ids:
-        result = results[new[op_id]]
-        ordered.append(result)
-        if len(new) < len(op_ids) and not result.repeated:  # A later use of the ID in this call is a repeat.
-            results[new[op_id]] = replace(result, repeated=True)
+        ordered.append(by_id[op_id])
+        if not by_id[op_id].repeated:
+            by_id[op_id] = replace(by_id[op_id], repeated=True)
     return ordered
 
 
 def commit_operations(
     ctx: Context,
     hooks: Hooks,
-    operations: Collection[NewOperation],
+    operations: list[NewOperation],
     expected: Mapping[str, int],
     *,
     replica: str | None = None,
     commit: Commit | None = None,
     parent: JobRecord | None = None,
     is_indivisible: bool = False,
-) -> Steps[dict[NewOperation, _Result]]:
-    """Commit those of some distinct operations that are not stored yet, and return the results of all.
+) -> Steps[list[_Result]]:
+    """Commit those of some distinct operations that are not stored yet, and return the results of all in order.
 
     To avoid a read, the first write assumes that the cached epochs are current and that every op_id is new. If not, the
     store returns a `Conflict` with the current epochs and the existing operations, and the rest are written again.
@@ -121,13 +130,14 @@ def commit_operations(
     Raises:
         IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and only some are stored.
     """
-    epochs = {each.stream: hooks.epochs.get(each.stream, FIRST_EPOCH) for each in operations}
-    _check_streams(hooks, operations, epochs)
+    epochs = _epochs_of(hooks, operations, None)
     results: dict[NewOperation, _Result] = {}
     new = operations
     while new:
-        guards, records = _guards_and_records(new, epochs, ctx.now())
-        if expected or replica is not None or hooks.run_on_append:
+        at = ctx.now()
+        guards, records = _guards_and_records(new, epochs, at)
+        runs_hooks = hooks.run_on_append and not all(map(_is_private, epochs.values()))
+        if runs_hooks or expected or replica is not None:
             reply = yield from CheckedWrite(hooks, guards, records, epochs, expected, replica).commit(commit)
         elif commit is not None:
             reply = yield from commit(partial(extended, _store.Write(guards, records)), records)
@@ -135,11 +145,12 @@ def commit_operations(
             reply = yield _store.Write(guards, records)
         if isinstance(reply, _store.Receipt):
             for index, each in enumerate(new):
-                record, place = records[index], (each.stream, reply.sequences[index], reply.position + index)
-                results[each] = Committed(*place, each.op_id, each.actor, record.at, each.draft[1], False, record.epoch)
+                sequence, position, epoch = reply.sequences[index], reply.position + index, records[index].epoch
+                results[each] = Committed(
+                    each.stream, sequence, position, each.op_id, each.actor, at, each.draft[1], False, epoch
+                )
             break
-        epochs = {stream: _cache_epoch(hooks, stream, reply.rows[_store.EPOCHS + stream.encode()]) for stream in epochs}
-        _check_streams(hooks, operations, epochs)
+        epochs = _epochs_of(hooks, operations, reply)
         if all(record.epoch == epochs[record.stream].number for record in records):
             results |= yield from _answer_repeats(ctx, new, epochs, reply, parent)
         else:
@@ -148,13 +159,21 @@ def commit_operations(
         if is_indivisible and new and results:
             stored = next(iter(results.values()))
             raise IdentityConflictError(stored.stream, stored.op_id, stored.position, is_partial=True)
-    return results
+    return [results[each] for each in operations]
 
 
-def _check_streams(hooks: Hooks, operations: Iterable[NewOperation], epochs: dict[str, Epoch]) -> None:
+def _epochs_of(hooks: Hooks, operations: list[NewOperation], conflict: _store.Conflict | None) -> dict[str, Epoch]:
+    """Return the epoch of each stream, from a conflict or else the cache. Raise if an event is for a private stream."""
+    epochs = {}
     for each in operations:
-        if epochs[each.stream].is_private and not each.may_be_job:
-            hooks.check_public(each.stream, epochs[each.stream])
+        if conflict is None:
+            epoch = hooks.epochs.get(each.stream, FIRST_EPOCH)
+        else:
+            epoch = _cache_epoch(hooks, each.stream, conflict.rows[_store.EPOCHS + each.stream.encode()])
+        if epoch.is_private and not each.may_be_job:
+            hooks.check_public(each.stream, epoch)
+        epochs[each.stream] = epoch
+    return epochs
 
 
 def _guards_and_records(
@@ -194,7 +213,7 @@ def encode_operations(
     op_ids: list[str] = []
     drafts: dict[str, Draft] = {}
     for item in check_iterable(operations, "operations"):
-        if not isinstance(item, tuple | list) or len(item) != 2:
+        if not isinstance(item, (tuple, list)) or len(item) != 2:
             raise TypeError(f"operations must be pairs of op_id and operation, but item {len(op_ids)} is not")
         op_id, operation = item
         op_id = check_name(op_id, "op_id", OP_ID_BYTES_MAX)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -39,25 +38,27 @@ class CheckedWrite(msgspec.Struct):
     epochs: dict[str, Epoch]
     expected: Mapping[str, int]
     replica: str | None
+    _projectors: dict[str, Projector] = {}  # by each stream that has a state
     _loaded: dict[str, State] = {}  # The handle's cache may be too small to keep these until the commit.
     _generation: int = 0
 
     def commit(self, commit: Commit | None) -> Steps[Receipt | Conflict]:
         """Commit the operations, and cache the new states. The position in the receipt is that of the first operation."""
         self._generation = self.hooks.states.generation
+        for stream, epoch in self.epochs.items():
+            if self.hooks.reducer is not None and not epoch.is_private:
+                self._projectors[stream] = Projector(self.hooks, stream)
         while True:
-            with contextlib.suppress(StaleStateError):
+            try:
                 if commit is None:
                     reply: Receipt | Conflict = yield self._request_with(None)
                 else:
                     reply = yield from commit(self._request_with, self.operations)
                 return self._finish(reply) if isinstance(reply, Receipt) else reply
-            self._generation = self.hooks.states.generation
-            for stream in self._public_streams():
-                self._loaded[stream] = yield from Projector(self.hooks, stream).catch_up()
-
-    def _public_streams(self) -> list[str]:
-        return [stream for stream, epoch in self.epochs.items() if not epoch.is_private]
+            except StaleStateError:
+                self._generation = self.hooks.states.generation
+            for stream, projector in self._projectors.items():
+                self._loaded[stream] = yield from projector.catch_up()
 
     def _request_with(self, extra: Write | None) -> Decision:
         return Decision(partial(as_hook, self._decide, extra))
@@ -71,13 +72,12 @@ class CheckedWrite(msgspec.Struct):
             if sequences[stream] != expected:
                 raise SequenceConflictError(stream, sequences[stream], expected)
         states: dict[str, State] = {}
-        if self.hooks.reducer is not None:
-            for stream in self._public_streams():
-                states[stream] = self._current_state(reader, cache, stream, sequences[stream])
+        for stream in self._projectors:
+            states[stream] = self._current_state(reader, cache, stream, sequences[stream])
         self._run_hooks(states, records_after=len(extra.records) if extra else 0)
         snapshots = []
         for stream, state in states.items():
-            states[stream], rows = Projector(self.hooks, stream).snapshot_if_due(reader, self.epochs[stream], state)
+            states[stream], rows = self._projectors[stream].snapshot_if_due(reader, self.epochs[stream], state)
             snapshots += rows
             cache[State, stream] = states[stream]
         return extended(Write(self.guards, [*binding, *self.operations], snapshots, answer=states), extra)
@@ -85,11 +85,12 @@ class CheckedWrite(msgspec.Struct):
     def _read_sequences(self, reader: Reader) -> dict[str, int] | None:
         """Read the sequence of each stream that is written or expected. Return `None` if a guard does not hold."""
         streams = {**self.epochs, **self.expected}
-        rows = reader.get([*self.guards, *[STREAMS + stream.encode() for stream in streams]])
-        for position, row in zip(self.guards.values(), rows, strict=False):
+        rows = iter(reader.get([*self.guards, *[STREAMS + stream.encode() for stream in streams]]))
+        for position in self.guards.values():
+            row = next(rows)
             if position != (row.position if row else 0):
                 return None
-        return dict(zip(streams, map(sequence_of, rows[len(self.guards) :]), strict=True))
+        return {stream: sequence_of(next(rows)) for stream in streams}
 
     def _current_state(self, reader: Reader, cache: DecisionCache, stream: str, sequence: int) -> State:
         """Return a stream's state after the earlier writes of this commit."""
@@ -97,7 +98,7 @@ class CheckedWrite(msgspec.Struct):
         state: State | None = cache.get((State, stream))
         if state is None or (state.epoch, state.sequence) != (epoch.number, sequence):
             loaded = self._loaded.get(stream) if self._generation == self.hooks.states.generation else None
-            state = cache[State, stream] = Projector(self.hooks, stream).current(reader, epoch, sequence, loaded)
+            state = cache[State, stream] = self._projectors[stream].current(reader, epoch, sequence, loaded)
         return state
 
     def _run_hooks(self, states: dict[str, State], *, records_after: int) -> None:
@@ -112,7 +113,7 @@ class CheckedWrite(msgspec.Struct):
             state = states.get(stream)
             self.hooks.check(stream, operation.op_id, operation.actor, operation.payload, state.json if state else None)
             if state is not None:
-                states[stream] = Projector(self.hooks, stream).apply_new(state, operation, offset)
+                states[stream] = self._projectors[stream].apply_new(state, operation, offset)
 
     def _finish(self, receipt: Receipt) -> Receipt:
         """Cache the new states at their final positions, and return a receipt that leaves out a replica's binding."""
