@@ -26,7 +26,7 @@ from journal import values
 from journal._core.consumers import lag, recover
 from journal._core.consumers.consume import EffectConsumer, Start
 from journal._core.consumers.loop import RETRY_DEFAULT, Consumer
-from journal._core.consumers.project import Projector
+from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
@@ -779,7 +779,7 @@ class AsyncJournal(JournalBase):
         """
         hooks = self._handle.hooks
         await self._serve(
-            Projector(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry)
+            ReadModelConsumer(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry)
         )
 
     async def wait_for_cursor(self, name: str, position: int, timeout: Duration = 30) -> None:  # noqa: ASYNC109 - part of the API
@@ -965,8 +965,9 @@ class AsyncJournal(JournalBase):
         return self._runtime.driver().run(steps)
 
     async def _serve(self, consumer: Consumer) -> None:
-        self._handle.check(is_write=True)
-        await self._runtime.run_until_closed(consumer.run(), consumer.release)
+        with self._handle.until_closed():  # The task may start after a `close`.
+            self._handle.check(is_write=True)
+            await self._runtime.run_until_closed(consumer.run(), consumer.release)
 
     async def _read(self, function: Callable[..., T], *arguments: Any, is_long: bool = False) -> T:
         running_loop()

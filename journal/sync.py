@@ -20,7 +20,7 @@ from journal import values
 from journal._core.consumers import lag, recover
 from journal._core.consumers.consume import EffectConsumer, Start
 from journal._core.consumers.loop import RETRY_DEFAULT, Consumer
-from journal._core.consumers.project import Projector
+from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import protocol, reading as effect_reading, steps
 from journal._core.effects.calls import Progress, new_call
 from journal._core.log import append, cursors, outbox, reading as log_reading, snapshots
@@ -892,7 +892,7 @@ class Journal(JournalBase):
 
         This is `recover` in a loop, with its cursor saved under `name`. The call blocks, so give it a thread. Any
         number of processes may make it: one does the work, and another takes over if that one ends. To stop it, call
-        `close` from another thread, or raise `SystemExit` in a signal handler.
+        `close` from another thread, which lets a running effect finish.
 
         No event is skipped unless an `on_*` option allows it. If an effect stops recovery, an event cannot be decoded
         or one of your functions raises, the failure is logged and retried. The call also outlasts a database outage.
@@ -964,7 +964,9 @@ class Journal(JournalBase):
             JournalClosedError: A storage failure has closed the journal.
         """
         hooks = self._handle.hooks
-        self._serve(Projector(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry))
+        self._serve(
+            ReadModelConsumer(self._ctx, hooks, name, apply=apply, checkpoint=checkpoint, stream=stream, retry=retry)
+        )
 
     def wait_for_cursor(self, name: str, position: int, timeout: Duration = 30) -> None:
         """Wait until the `consume` or `project` with this name has handled all of its events up to a position.
@@ -988,6 +990,7 @@ class Journal(JournalBase):
         streams, or only to `stream` if you pass it.
 
         If `consume` is running under this name, it continues from the new cursor without waiting for its next retry.
+        If it is working through a backlog, it can start effects for another second before it notices.
 
         Raises:
             InvalidCursorError: `cursor` is negative, beyond the last record, or lost in a restore.
@@ -1194,12 +1197,12 @@ class Journal(JournalBase):
         return SyncDriver(self._checked()).run(steps)
 
     def _serve(self, consumer: Consumer) -> None:
-        handle = self._checked(is_write=True)
-        try:
-            with handle.until_closed():
+        with self._handle.until_closed():  # The thread may start after a `close`.
+            handle = self._checked(is_write=True)
+            try:
                 self._run(consumer.run())
-        finally:
-            SyncDriver(handle).run(consumer.release())
+            finally:
+                SyncDriver(handle).run(consumer.release())
 
     def _read(self, function: Callable[..., T], *arguments: Any) -> T:
         self._check_caller()

@@ -136,8 +136,10 @@ def _resume_async(name: str) -> Callable[..., Awaitable[None]]:
     """Act like `_resume` for a consumer that is awaited."""
 
     @functools.wraps(getattr(AsyncJournal, name))
-    async def method(self: AsyncAppJournal, /, *arguments: Any, **options: Any) -> None:
-        close_count = self._blocking.close_count
+    def method(self: AsyncAppJournal, /, *arguments: Any, **options: Any) -> Awaitable[None]:
+        return serve(self, self._blocking.close_count, *arguments, **options)  # The task may start after a `close`.
+
+    async def serve(self: AsyncAppJournal, close_count: int, /, *arguments: Any, **options: Any) -> None:
         while self._blocking.close_count == close_count:
             journal = await self._current()
             if self._blocking.close_count != close_count:

@@ -124,6 +124,7 @@ class Session:
         registry.check_references()
         hooks = self.handle.hooks
         handlers = {name: handler.spec(self.ctx, hooks.schema) for name, handler in registry.handlers.copy().items()}
+        privacy.check_named_streams(self.ctx.store, hooks, handlers.values())
         if self.version < 0:
             app.opened_after = self.handle.store.head()
         if self.ctx.store.owner:

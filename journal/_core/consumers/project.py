@@ -23,7 +23,7 @@ _REBUILD_SECONDS: Final = 0.5
 """How long an unexpected checkpoint waits for the `save_cursor` of a rebuild, which would explain it."""
 
 
-class Projector(Consumer):
+class ReadModelConsumer(Consumer):
     """Passes one page of events to `apply` in each round."""
 
     def __init__(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final
@@ -128,7 +128,8 @@ def commit_operations(
     store returns a `Conflict` with the current epochs and the existing operations, and the rest are written again.
 
     Raises:
-        IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and only some are stored.
+        IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and some are stored, but not
+            all in one commit.
     """
     epochs = _epochs_of(hooks, operations, None)
     results: dict[NewOperation, _Result] = {}
@@ -156,10 +157,17 @@ def commit_operations(
         else:
             results.clear()  # A reset has made the IDs of its stream new again.
         new = [each for each in operations if each not in results]
-        if is_indivisible and new and results:
+        if is_indivisible and results and (new or not _are_one_commit(results.values())):
             stored = next(iter(results.values()))
             raise IdentityConflictError(stored.stream, stored.op_id, stored.position, is_partial=True)
     return [results[each] for each in operations]
+
+
+def _are_one_commit(results: Collection[_Result]) -> bool:
+    """Return whether stored operations have consecutive positions and, as far as that is still known, one time."""
+    positions = [each.position for each in results]
+    times = {each.at for each in results if isinstance(each, Committed)}
+    return max(positions) - min(positions) < len(positions) and len(times) <= 1
 
 
 def _epochs_of(hooks: Hooks, operations: list[NewOperation], conflict: _store.Conflict | None) -> dict[str, Epoch]:

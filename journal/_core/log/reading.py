@@ -153,6 +153,7 @@ class Scan:
         self._stream = stream
         self._after = after
         self._is_done = False
+        self._has_skipped = False
 
     def pages(self, schema: Schema, limit: int) -> Iterator[list[Committed]]:
         """Yield up to `limit` decoded operations, in pages."""
@@ -177,6 +178,7 @@ class Scan:
         while found is None and not self._is_done:
             after, operations = self._after, self._read_page(1)
             found = next(self._visible(operations, after), None)
+            self._has_skipped = True
         return found
 
     def _skip_earlier_epochs(self) -> log_streams.Epoch:
@@ -188,8 +190,8 @@ class Scan:
         return current
 
     def _read_page(self, wanted: int) -> list[bytes]:
-        """Read the next operations. Among jobs, read a whole page, because any number of them may precede an event."""
-        size = _store.PAGE_RECORDS if self.last_private else min(wanted, _store.PAGE_RECORDS)
+        """Read the next operations. After skipping one, read a whole page, because many more may have to be skipped."""
+        size = _store.PAGE_RECORDS if self._has_skipped or self.last_private else min(wanted, _store.PAGE_RECORDS)
         page = self._reader.read_operations(self._stream, self._after, size)
         self._after, self._is_done = page.through, page.is_last
         return page.operations

@@ -18,6 +18,7 @@ from journal._core import tombstones
 from journal._core.history import operation_in_key
 from journal._core.log.cursors import cursor_key, read_cursors
 from journal._core.log.hooks import Hooks, State
+from journal._core.log.reading import Scan
 from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.log.snapshots import Projector, read_snapshot
@@ -229,9 +230,9 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
         if (epoch, sequence) == (FIRST_EPOCH, 0):
             return _store.Write(answer=epoch.number)
         needed.check_finished(reader, stream, reader.head())
-        last = reader.last_operation(stream, reader.head())
-        if last > max(epoch.start, epoch.floor):
-            needed.check_read(read_cursors(reader), stream, epoch, last)
+        for saved in needed.cursors_of(read_cursors(reader), stream, epoch):
+            if unread := Scan(reader, stream, max(saved.cursor, epoch.floor)).first():
+                needed.check_read([saved], stream, epoch, unread.position)
         record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position, epoch.is_private)
         return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
 

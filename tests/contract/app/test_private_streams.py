@@ -164,8 +164,15 @@ def test_first_release_decides(new_app: NewApp, first: str | None, second: str |
     assert app.journal.streams() == public
 
 
+def test_app_with_checks_cannot_name_a_private_stream(new_app: NewApp) -> None:
+    new_app().handler(welcome).submit("Ann", id="1")
+    app = new_app(authorize=lambda actor, operation, state: False)
+    with pytest.raises(ValueError, match="is private"):
+        app.handler("welcome")(welcome).submit("Bob", id="2")
+
+
 def test_later_handler_shares_the_jobs_of_a_private_stream(new_app: NewApp) -> None:
-    app = new_app(**TYPED)
+    app = new_app(operation=Paid)
     app.handler(welcome).submit("Ann", id="1")
     app.handler("welcome", name="audit", start="beginning")(welcome).submit("Bob", id="2")
     assert app.recover().completed == 4

@@ -137,6 +137,14 @@ def test_id_that_is_reused_for_another_transfer_is_refused(j: Journal, credit: A
     assert list(j.read()) == first
 
 
+def test_halves_of_two_transfers_are_not_a_repeat(j: Journal) -> None:
+    j.append_across([("ann", "t1", -5), ("bob", "t1", 5)])
+    j.append_across([("cat", "t1", -5), ("dan", "t1", 5)])
+
+    with pytest.raises(IdentityConflictError):
+        j.append_across([("ann", "t1", -5), ("dan", "t1", 5)])
+
+
 def test_reset_frees_the_ids_of_its_stream_only(j: Journal) -> None:
     j.append_across(TRANSFER)
 

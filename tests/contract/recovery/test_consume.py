@@ -331,3 +331,23 @@ def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> Non
             other.wait_for_cursor("mail", order(other, "2"))
 
     assert send.calls == [("1",), ("2",)]
+
+
+@pytest.mark.parametrize("has_app", [False, True])
+def test_task_that_starts_after_close_returns(has_app: bool) -> None:
+    async def main() -> None:
+        j = App(":memory:").journal_async if has_app else await journal.open_async(":memory:")
+        consuming = j.consume("mail", intents=mail(Stub()))
+        await j.close()
+        await asyncio.wait_for(consuming, 10)
+
+    asyncio.run(main())
+
+
+def test_erased_event_does_not_keep_its_stream_from_being_reset() -> None:
+    with journal.open(":memory:") as j:
+        order(j, "1")
+        Admin(j).erase_stream("orders", actor="ann", reason="request")
+        j.save_cursor("view", 0)  # as in a rebuild
+
+        assert j.reset("orders") == 2

@@ -106,6 +106,8 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
 def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
+    for_both = ("examples/index", *(f"production/{name}" for name in ("back-up", "upgrade")))
+    guides -= {ROOT / "docs" / f"{name}.md" for name in for_both}
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
 
     found = {(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8").lower())}

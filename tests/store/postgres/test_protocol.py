@@ -442,7 +442,9 @@ def test_lost_intent_is_written_again_with_its_success(open_journal: Open, postg
     j = open_journal()
 
     assert j.effect("k", run=lambda: sql(postgres_url, "TRUNCATE log, map")) == Accepted([], "run")
-    assert [entry.fields["phase"] for entry in j.log()] == phases(j, "k") == ["intent", "accepted"]
+    assert (
+        [entry.fields["phase"] for entry in j.log() if entry.kind != "gap"] == phases(j, "k") == ["intent", "accepted"]
+    )
 
 
 def test_lost_intent_is_not_bound_to_its_request(open_journal: Open, postgres_url: str) -> None:

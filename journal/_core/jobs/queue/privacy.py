@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.log.hooks import Hooks
-from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epochs, read_stream
+from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_epochs, read_stream
 from journal._format.records import HandlerRow, PrivateRecord
 from journal._store import SNAPSHOTS, Reader
 
@@ -24,6 +24,16 @@ def private_streams(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSp
     private = {stream: epoch for stream, epoch in epochs.items() if epoch.is_private}
     hooks.epochs.update(private)  # This saves the first submission a second try.
     return {*private, *expected}
+
+
+def check_named_streams(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec]) -> None:
+    """Raise `ValueError` if a handler names a private stream, whose values the app's checks would not see."""
+    for handler in handlers:
+        if hooks.has_checks and handler.names_stream and read_epoch(reader, handler.stream).is_private:
+            raise ValueError(
+                f"handler {handler.name!r} names stream {handler.stream!r}, which is private, so validate and authorize "
+                "would not run for it; name no stream, or declare a new handler with a new stream"
+            )
 
 
 def classify(
