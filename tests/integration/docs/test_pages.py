@@ -109,8 +109,10 @@ def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     for_both = ("examples/index", *(f"production/{name}" for name in ("back-up", "upgrade")))
     guides -= {ROOT / "docs" / f"{name}.md" for name in for_both}
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
+    # The last example, the bank, is about the event journal.
+    texts = {page: page.read_text(encoding="utf-8").partition("\n## Bank\n")[0] for page in guides}
 
-    found = {(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8").lower())}
+    found = {(page.name, term) for page, text in texts.items() for term in terms.findall(text.lower())}
 
     assert found == set()
 

@@ -1,0 +1,133 @@
+"""A bank whose events, receipts and jobs share one journal."""
+
+import smtplib
+from asyncio import TaskGroup, to_thread
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from email.message import EmailMessage
+from functools import partial
+from os import environ
+from typing import Annotated
+
+from accounts import Account, Credited, Debited, Event, Opened, evolve
+from fastapi import FastAPI, HTTPException, Request
+from fastapi.responses import JSONResponse
+from pydantic import BaseModel, Field
+from statements import Statements
+
+from journal import App, Committed, IdentityConflictError, Intent, Reducer, SequenceConflictError
+from journal.contrib import smtp
+
+app = App(environ.get("JOURNAL_URL", "bank.journal"), operation=Event, state=Reducer(Account, evolve, Account))
+j = app.journal_async
+statements = Statements(environ.get("STATEMENTS_PATH", "bank.sqlite"))
+
+# A consumer never skips an event, so accept only values that the mail server and SQLite can take.
+Name = Annotated[str, Field(pattern=r"^[\w-]{1,40}$")]
+Email = Annotated[
+    str, Field(pattern=r"^[a-z0-9_+-]+(\.[a-z0-9_+-]+)*@([a-z0-9-]{1,63}\.)+[a-z]{2,63}$", max_length=254)
+]
+Cents = Annotated[int, Field(gt=0, lt=10**12)]
+
+
+class Customer(BaseModel):
+    name: Name
+    email: Email
+    cents: Cents
+
+
+class Transfer(BaseModel):
+    id: Name
+    source: Name
+    target: Name
+    cents: Cents
+
+
+async def send_mail(address: str, subject: str, text: str) -> str:
+    message = EmailMessage()
+    message["From"] = "bank@example.org"
+    message["To"] = address
+    message["Subject"] = subject
+    message.set_content(text)
+    return await to_thread(smtp.send, lambda: smtplib.SMTP(environ["SMTP_HOST"], timeout=30), message)
+
+
+@app.effect(on_uncertain="continue")
+async def greet(customer: Customer) -> str:
+    return await send_mail(customer.email, f"Welcome {customer.name}", "Your account is open.")
+
+
+@app.handler
+async def welcome(customer: Customer) -> None:
+    await greet(customer)
+
+
+def receipts(committed: Committed[Event]) -> list[Intent]:
+    event = committed.operation
+    if not isinstance(event, Debited):
+        return []
+    text = f"You sent {-event.cents} cents to {event.target}."
+    send = partial(send_mail, event.receipt_to, f"Receipt {committed.op_id}", text)
+    # SMTP has no lookup. With one that returns None, an interrupted mail becomes uncertain and is not sent again.
+    return [Intent(committed.effect_key("receipt"), send, reconcile=lambda _signal: None, grace=0)]
+
+
+@asynccontextmanager
+async def lifespan(_api: FastAPI) -> AsyncIterator[None]:
+    apply = partial(to_thread, statements.apply)
+    checkpoint = partial(to_thread, statements.checkpoint)
+    async with app.worker_async(), TaskGroup() as tasks:
+        consumers = [
+            tasks.create_task(j.consume("receipts", intents=receipts, start="beginning", on_uncertain="accept")),
+            tasks.create_task(j.project("statements", apply=apply, checkpoint=checkpoint)),
+        ]
+        yield
+        for consumer in consumers:
+            consumer.cancel()
+
+
+api = FastAPI(lifespan=lifespan)
+
+
+@api.exception_handler(IdentityConflictError)
+async def refuse_reused_id(_request: Request, _error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": "another request has used this name or ID"}, 409)
+
+
+@api.post("/accounts")
+async def open_account(customer: Customer) -> dict[str, int]:
+    event = Opened(customer.cents, customer.email)
+    opened, _ = await j.append_across([(f"account-{customer.name}", "open", event), (welcome, customer.name, customer)])
+    return {"position": opened.position}
+
+
+@api.post("/transfers")
+async def make_transfer(transfer: Transfer) -> dict[str, int]:
+    source = f"account-{transfer.source}"
+    target = f"account-{transfer.target}"
+    if source == target or not (await j.load(target)).sequence:
+        raise HTTPException(422, "the target must be another open account")
+    for _ in range(10):
+        account = await j.load(source)
+        # If the client is retrying, the money may be gone because its first request succeeded.
+        if account.state.balance < transfer.cents and not await j.find(source, transfer.id):
+            raise HTTPException(402, "insufficient funds")
+        debit = (source, transfer.id, Debited(-transfer.cents, transfer.target, account.state.email))
+        credit = (target, transfer.id, Credited(transfer.cents, transfer.source))
+        with suppress(SequenceConflictError):  # The balance has changed, so check it again.
+            _, credited = await j.append_across([debit, credit], expected={source: account.sequence})
+            return {"position": credited.position}
+    raise HTTPException(503, "the account is busy; send the request again")
+
+
+@api.get("/statements/{name}")
+async def read_statement(name: str, position: int = 0) -> dict[str, object]:
+    await j.wait_for_cursor("statements", position)
+    lines = await to_thread(statements.lines, f"account-{name}")
+    return {"balance": sum(cents for _, cents in lines), "lines": lines}
+
+
+@api.post("/rebuild", status_code=202)
+async def rebuild_statements() -> None:
+    await to_thread(statements.clear)
+    await j.save_cursor("statements", 0)

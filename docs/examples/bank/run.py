@@ -1,0 +1,17 @@
+"""Start a mail server and the bank: `python run.py [PORT [SMTP_PORT]]`. uvicorn replaces a worker that you kill."""
+
+import os
+import sys
+
+import uvicorn
+from aiosmtpd.controller import Controller
+from aiosmtpd.handlers import Debugging
+
+if __name__ == "__main__":
+    port = int(sys.argv[1]) if sys.argv[1:] else 8000
+    smtp_port = int(sys.argv[2]) if sys.argv[2:] else 8025
+    mail_server = Controller(Debugging(sys.stderr), "127.0.0.1", smtp_port, ready_timeout=60)
+    mail_server.start()
+    os.environ["SMTP_HOST"] = f"127.0.0.1:{smtp_port}"
+    uvicorn.run("bank:api", port=port, workers=2, timeout_worker_healthcheck=60)
+    mail_server.stop()
