@@ -1,0 +1,1 @@
+"""The bank in docs/examples, under load and with faults."""
