@@ -29,6 +29,7 @@ from journal.values.admin import (
     Activity,
     Applied,
     Call,
+    CursorStatus,
     Duplicate,
     EffectDetail,
     FailureGroup,
@@ -53,6 +54,7 @@ __all__ = [
     "Admin",
     "Applied",
     "Call",
+    "CursorStatus",
     "Duplicate",
     "EffectDetail",
     "FailureGroup",
@@ -107,7 +109,7 @@ class Admin:
         return handle.ctx
 
     def status(self) -> Status:
-        """Return an overview: unfinished jobs, effects that need an operator, workers, limits and schedules.
+        """Return an overview: unfinished jobs, effects that need an operator, consumers, workers and more.
 
         This is what `journal status` shows. For a health check, read the result's `needs_operator`.
         """

@@ -410,6 +410,50 @@ class UnconfirmedRestore(msgspec.Struct, _Response, frozen=True):
     without_lookup: list[str]
 
 
+class CursorStatus(msgspec.Struct, _Response, frozen=True):
+    """How far a consumer or another saved cursor is behind, and why, as `Admin.status` lists it in `cursors`.
+
+    `save_cursor` stores no failure. For a cursor that it wrote, the cause is a failed or uncertain effect of the first
+    unread event, which another caller of `recover` may have attempted.
+
+    Attributes:
+        name: The name of the consumer or cursor.
+        cursor: The saved position.
+        lag_seconds: The age of the first unread event, or 0 if there is none. If that event cannot be read or found,
+            this is the time since the position was saved.
+        is_running: Whether a live process runs `consume` or `project` under this name.
+        error: The cause that holds the cursor, or `None`.
+        is_stuck: Whether an operator is needed: the consumer has used up the attempts of its `retry`, the effect is
+            uncertain, or the event cannot be read. A cursor that a program saves itself is also stuck if the failed
+            effect was first attempted at least five minutes ago.
+        stream: The stream of the first unread event, or `None` if no event was found.
+        op_id: The ID of that event.
+        position: The position of that event.
+        key: The key of the effect that holds the cursor, or `None`.
+        reason: `None`, the `Stop.reason` of that effect, or one of these strings:
+
+            - `error`: the consumer raised an exception, at this event or a later one.
+            - `resolved`: the effect is no longer uncertain, and the consumer has not continued yet.
+            - `corrupt`: a record that the consumer needs is corrupt.
+            - `unusable`: an unread event was compacted, or the cursor is outside the log.
+            - `distant`: so many other records follow the cursor that the search for an event was given up.
+        advice: What to do about `reason`, in English.
+    """
+
+    name: str
+    cursor: int
+    lag_seconds: float
+    is_running: bool
+    error: str | None = None
+    is_stuck: bool = False
+    stream: str | None = None
+    op_id: str | None = None
+    position: int | None = None
+    key: StoredKey | None = None
+    reason: str | None = None
+    advice: str | None = None
+
+
 class Status(msgspec.Struct, _Response, frozen=True):
     """The result of `Admin.status`: an overview of a service's unfinished jobs, problems and workers.
 
@@ -419,7 +463,7 @@ class Status(msgspec.Struct, _Response, frozen=True):
         at: When the overview was made, in nanoseconds since the Unix epoch.
         head: The number of the journal's newest record.
         needs_operator: Whether any of `to_retry`, `uncertain`, `abandoned`, `duplicates`, `refused`,
-            `restore` and `is_full` is set, or a schedule has `is_ahead` or `blocked_by`.
+            `restore` and `is_full` is set, a cursor is stuck, or a schedule has `is_ahead` or `blocked_by`.
         pending: The number of jobs that wait for a worker, or for an earlier job with the same `ordered_by` value.
         running: The number of running jobs. The jobs of a dead worker count until another worker takes them over.
         waiting: The number of jobs that wait for something else, such as a time, a message or a retry.
@@ -448,6 +492,8 @@ class Status(msgspec.Struct, _Response, frozen=True):
         pauses: The handlers and effects that an operator has paused.
         limits: The limits that are in use, or that a running worker declares.
         schedules: When each schedule last ran and runs next.
+        cursors: The saved cursors, sorted by name, without those of handlers.
+        passed: The number of effects that `on_unresolved="pass"` has left undone.
     """
 
     at: int
@@ -476,6 +522,8 @@ class Status(msgspec.Struct, _Response, frozen=True):
     pauses: list[Pause]
     limits: list[LimitStatus]
     schedules: list[ScheduleStatus]
+    cursors: list[CursorStatus]
+    passed: int
 
 
 class Activity(msgspec.Struct, _Response, frozen=True):

@@ -144,6 +144,7 @@ class Scan:
     A reader does not see erased operations or earlier epochs, and sees a private stream only if it names that stream.
 
     Attributes:
+        is_done: Whether the last page has been read.
         last_private: The position of the last operation that was left out because its stream is private, or 0.
     """
 
@@ -152,13 +153,13 @@ class Scan:
         self._reader = reader
         self._stream = stream
         self._after = after
-        self._is_done = False
+        self.is_done = False
         self._has_skipped = False
 
     def pages(self, schema: Schema, limit: int) -> Iterator[list[Committed]]:
         """Yield up to `limit` decoded operations, in pages."""
         schema = schema.for_stream(self._skip_earlier_epochs())
-        while limit and not self._is_done:
+        while limit and not self.is_done:
             after, operations = self._after, self._read_page(limit)
             # Epochs are read after the page, so they account for every payload that the page lacks.
             found, failure = schema.decode_page(operations), None
@@ -171,11 +172,12 @@ class Scan:
             if failure is not None:
                 raise failure
 
-    def first(self) -> Committed | None:
-        """Return the envelope of the first operation, if there is one."""
+    def first(self, pages_max: float = math.inf) -> Committed | None:
+        """Return the envelope of the first operation, if there is one within `pages_max` pages."""
         self._skip_earlier_epochs()
         found = None
-        while found is None and not self._is_done:
+        while found is None and not self.is_done and pages_max:
+            pages_max -= 1
             after, operations = self._after, self._read_page(1)
             found = next(self._visible(operations, after), None)
             self._has_skipped = True
@@ -193,7 +195,7 @@ class Scan:
         """Read the next operations. After skipping one, read a whole page, because many more may have to be skipped."""
         size = _store.PAGE_RECORDS if self._has_skipped or self.last_private else min(wanted, _store.PAGE_RECORDS)
         page = self._reader.read_operations(self._stream, self._after, size)
-        self._after, self._is_done = page.through, page.is_last
+        self._after, self.is_done = page.through, page.is_last
         return page.operations
 
     def _epochs_of(self, operations: list[Committed]) -> dict[str, log_streams.Epoch]:

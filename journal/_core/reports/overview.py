@@ -17,6 +17,7 @@ from journal._core.jobs.model.reading import info_of, read_handlers
 from journal._core.log import outbox
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import read_stream
+from journal._core.reports.cursors import cursor_statuses
 from journal._core.reports.details import effect_detail, needing_attention
 from journal._core.reports.flow_control import FindZone, limit_statuses, schedule_statuses
 from journal._format import job_index as keys
@@ -26,6 +27,7 @@ from journal._store import (
     OPEN,
     OUTBOX,
     PAGE_RECORDS,
+    PASSED,
     REFUSED,
     TIME_MAX,
     Reader,
@@ -64,11 +66,21 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         restore = UnconfirmedRestore(mark.incarnation, mark.at, sum(counts.values()), without_lookup)
     schedules = schedule_statuses(store, {pause.name for pause in pauses if pause.kind == "handler"}, now, find_zone)
     ahead = [schedule for schedule in schedules if schedule.is_ahead or schedule.blocked_by]
+    cursors = cursor_statuses(store, now)
+    is_stuck = any(cursor.is_stuck for cursor in cursors)
     return Status(
         at=now,
         head=head,
         needs_operator=bool(
-            counts["parked"] or abandoned or uncertain or duplicates or refused or restore or is_full or ahead
+            counts["parked"]
+            or abandoned
+            or uncertain
+            or duplicates
+            or refused
+            or restore
+            or is_full
+            or ahead
+            or is_stuck
         ),
         backlog_seconds=max([0.0, *ages, *(handler.backlog_seconds for handler in handlers)]),
         to_retry=max(counts["parked"] - len(held), 0),  # A job can be parked between the two reads.
@@ -89,6 +101,8 @@ def status(store: Any, now: int, find_zone: FindZone) -> Status:
         pauses=pauses,
         limits=limit_statuses(store, listed, now),
         schedules=schedules,
+        cursors=cursors,
+        passed=store.count(PASSED),
         **counts,
     )
 

@@ -1,0 +1,121 @@
+"""How far each saved cursor is behind, and what holds it."""
+
+from __future__ import annotations
+
+from itertools import chain, islice
+from operator import attrgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal import _store, errors
+from journal._codec.keys import decode_key
+from journal._core.consumers import lag, ownership
+from journal._core.effects import ledger
+from journal._core.log import cursors, reading, restores, streams
+from journal._format import records
+from journal.values import Committed
+from journal.values.admin import CursorStatus
+
+_PAGES_MAX: Final = 4
+"""How much of the log is searched for an event. Any number of jobs and effects can follow an abandoned cursor."""
+_STREAMS_MAX: Final = 250
+"""The most streams that are then searched one by one, because each takes several reads."""
+_STUCK_SECONDS: Final = 300
+"""How long an effect may fail before a cursor is stuck. A program that saves its own cursor has no `Retry` to use up."""
+
+_ADVICE: Final = {
+    "failed": "Fix the cause. The effect is tried again when the consumer next runs, and no event is skipped.",
+    "error": "Fix the cause, and restart the consumer if it has ended. No event is skipped.",
+    "uncertain": "Check the provider, and resolve the effect. A wrong answer repeats the effect or loses it.",
+    "unresolved": "Wait for the grace period to end. If the effect's reconcile function fails, fix that.",
+    "in_flight": "Wait for the other call of this effect. If it hangs, stop its process.",
+    "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again.",
+    "orphaned": "Make intents return this key again, or check the provider and resolve the effect.",
+    "skipped": "The consumer waits for as long as its on_unresolved option answers 'skip'.",
+    "resolved": "The effect was resolved. The consumer continues when it next runs.",
+    "corrupt": "Run `journal verify`, and restore a backup if the log is corrupt.",
+    "unusable": "Delete the cursor, or move it with save_cursor(). That skips the effects of every event that it passes.",
+    "distant": "The cursor is too far behind to find its next event. Run its consumer, or call delete_cursor().",
+}
+
+
+def cursor_statuses(store: _store.Store, now: int) -> list[CursorStatus]:
+    """Return the status of each saved cursor but those of handlers, sorted by name."""
+    rows = {row.key[1:].decode(errors="replace"): row for row in _store.scan_all(store, _store.CURSORS)}
+    names = [name for name in rows if not name.startswith(cursors.HANDLER_PREFIX)]
+    failing = _failing_effects(store) if names else {}
+    found = [_status(store, name, rows[name], failing, now) for name in names]
+    return [replace(each, advice=_ADVICE.get(each.reason or "")) for each in found]
+
+
+def _failing_effects(reader: _store.Reader) -> dict[object, records.EffectEntry]:
+    """Return the effects whose last attempt ended badly, by consumer and by their event's position or identity."""
+    rows = chain(_store.scan_all(reader, _store.OPEN), _store.scan_all(reader, _store.UNRESOLVED))
+    return {
+        (row.record.consumer, row.record.operation or decode_key(row.record.key)[:3]): row.record
+        for row in _store.checked(rows)
+        if row.record.phase is not records.INTENT and row.record.reason not in ledger.NEVER_RAN
+    }
+
+
+def _status(
+    store: _store.Store, name: str, stored: _store.Row, failing: dict[object, records.EffectEntry], now: int
+) -> CursorStatus:
+    status = CursorStatus(name, 0, 0.0, is_running=False)
+    try:
+        row = _store.decode_row(stored, records.CursorRow)
+        status = CursorStatus(name, row.cursor, max(now - row.at, 0) / 1e9, ownership.is_running(store, row))
+        event, is_known = _next_event(store, row)
+        failure = row.failure
+        if event is not None:
+            age = max(now - event.at, 0) / 1e9
+            status = replace(status, lag_seconds=age, stream=event.stream, op_id=event.op_id, position=event.position)
+            failure = failure or _infer_failure(status, event, failing, now)
+        else:
+            status = replace(status, lag_seconds=0.0) if is_known else replace(status, reason="distant")
+        return _with_failure(store, status, failure) if failure else status
+    except (errors.CorruptRecordError, errors.CompactedCursorError, errors.InvalidCursorError) as error:
+        reason = "corrupt" if isinstance(error, errors.CorruptRecordError) else "unusable"
+        return replace(status, error=f"{type(error).__name__}: {error}", is_stuck=True, reason=reason)
+
+
+def _next_event(reader: _store.Reader, row: records.CursorRow) -> tuple[Committed | None, bool]:
+    """Return the event at which `recover` would continue, and whether the search for it was complete."""
+    after = restores.surviving_cursor(reader, row.cursor, reader.head())
+    streams.check_cursor(reader, row.stream, after)
+    scan = reading.Scan(reader, row.stream, after)
+    event = scan.first(_PAGES_MAX)
+    if event is not None or scan.is_done or row.stream is not None:
+        return event, event is not None or scan.is_done
+    tails = list(islice(_store.checked(_store.scan_all(reader, _store.STREAMS)), _STREAMS_MAX + 1))
+    if len(tails) > _STREAMS_MAX:
+        return None, False
+    epochs = streams.read_epochs(reader, {tail.key[1:].decode() for tail in tails if tail.position > after})
+    events = [lag.first_unread(reader, name, after) for name, epoch in epochs.items() if not epoch.is_private]
+    return min(filter(None, events), key=attrgetter("position"), default=None), True
+
+
+def _infer_failure(
+    status: CursorStatus, event: Committed, failing: dict[object, records.EffectEntry], now: int
+) -> records.ConsumerFailure | None:
+    """Find the failure of a cursor that `save_cursor` wrote, which stores none, among the effects of its next event."""
+    links = (event.position, (event.stream, event.epoch, event.op_id))
+    entry = next(filter(None, (failing.get((name, link)) for name in (status.name, "") for link in links)), None)
+    if entry is None or status.is_running:
+        return None
+    reason = {records.UNCERTAIN: "uncertain", records.FAILED: "failed"}.get(entry.phase, "unresolved")
+    is_stuck = reason == "uncertain" or (now - entry.first_at) / 1e9 >= _STUCK_SECONDS
+    return records.ConsumerFailure(entry.attempts, is_stuck, key=entry.key, reason=reason)
+
+
+def _with_failure(reader: _store.Reader, status: CursorStatus, failure: records.ConsumerFailure) -> CursorStatus:
+    if failure.key is None:
+        return replace(status, error=failure.error, is_stuck=failure.is_stuck, reason="error")
+    key = decode_key(failure.key)
+    record = ledger.record_of(ledger.read_effect(reader, failure.key))
+    if failure.reason == "uncertain" and (record is None or record.phase != "uncertain" or record.via == "resolve"):
+        return replace(status, key=key, reason="resolved")
+    error = (record and (record.error or record.reason)) or f"The consumer has stopped at an effect ({failure.reason})."
+    is_stuck = failure.is_stuck or failure.reason == "uncertain"
+    return replace(status, error=error, is_stuck=is_stuck, key=key, reason=failure.reason)
