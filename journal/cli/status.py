@@ -10,7 +10,16 @@ from typing import Annotated, Final
 import typer
 
 from journal._codec.text import format_bounds
-from journal.admin import Admin, EffectDetail, FailureGroup, HandlerStatus, LimitStatus, Status, WorkerInfo
+from journal.admin import (
+    Admin,
+    CursorStatus,
+    EffectDetail,
+    FailureGroup,
+    HandlerStatus,
+    LimitStatus,
+    Status,
+    WorkerInfo,
+)
 from journal.cli import common
 from journal.cli.backup import describe_restore
 from journal.cli.effects import duplicate_row, remark
@@ -32,16 +41,16 @@ def status(
     ] = False,
     as_json: common.AsJson = False,
 ) -> None:
-    """Show what is wrong, the backlog, the schedules and the workers.
+    """Show what is wrong, the backlog, the consumers, the schedules and the workers.
 
     "Fix and retry" groups the parked jobs by their error. "Check the provider" groups the uncertain effects by their
     function. Each group ends with the command to run.
 
-    Exits with 1 if something needs an operator: a job is parked; an effect is uncertain or happened twice; the journal
-    refused a submission from your own transaction (an outbox entry); a restore is not confirmed; the disk is full; or a
-    dead worker has left jobs that no other worker can take over.
+    Exits with 1 if something needs an operator: a job is parked; a consumer is stuck; an effect is uncertain or happened
+    twice; the journal refused a submission from your own transaction (an outbox entry); a restore is not confirmed; the
+    disk is full; or a dead worker has left jobs that no other worker can take over.
 
-    If jobs are due but have no worker, the command only warns.
+    If jobs are due but have no worker, or a consumer is behind and not running, the command only warns.
     """
     with common.open_journal(path) as j:
         admin = Admin(j)
@@ -59,6 +68,9 @@ def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -
     )
     for line in _notices(current, limit):
         common.print_line(line)
+    cursors = sorted(current.cursors, key=lambda each: (not each.is_stuck, -each.lag_seconds))
+    for cursor in [each for each in cursors if each.reason][:limit]:
+        _print_cursor(cursor, path)
     groups = admin.failures()
     if current.to_retry:
         print(f"\nFix and retry: {common.format_count(current.to_retry, 'parked job')}")
@@ -73,6 +85,7 @@ def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -
     if current.duplicates:
         print(f"\nKnown duplicates: {current.duplicates:,} (see `journal effects acknowledge`)")
         _print_table(admin.duplicates(), duplicate_row, limit)
+    _print_table(cursors, _cursor_row, limit)
     _print_table([each for each in current.limits if each.is_saturated or limit is None], _limit_row, limit)
     _print_table(sorted(current.schedules, key=lambda each: not each.is_late), partial(schedule_row, admin), limit)
     busiest = sorted(current.handlers, key=lambda each: -(each.pending + each.running + each.parked))
@@ -101,6 +114,12 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
         yield f"Handler {each.name!r} has due jobs but no worker. Start `journal worker` or call recover()."
     if current.outbox and not current.workers:
         yield "The outbox has entries but no worker. Start `journal worker` or call recover()."
+    for name in [each.name for each in current.cursors if each.position and not (each.is_running or each.reason)][
+        :limit
+    ]:
+        yield f"Cursor {name!r} has unread events but no running consumer. Check the program that advances it."
+    if current.passed:
+        yield f"Passed effects: {current.passed:,} (left undone by on_unresolved; see `journal effects --unfinished`)"
     for pause in current.pauses:
         since = common.format_time(pause.at)
         yield f"The {pause.kind} {pause.name!r} was paused by {pause.actor} at {since}: {pause.reason}"
@@ -112,6 +131,32 @@ def _notices(current: Status, limit: int | None) -> Iterator[str]:
     if current.outbox or current.refused:
         waited = f" for up to {common.format_duration(int(current.outbox_seconds * 1e9))}" if current.outbox else ""
         yield f"Outbox entries: {current.outbox:,} waiting{waited}, {current.refused:,} refused"
+
+
+def _print_cursor(cursor: CursorStatus, path: str) -> None:
+    print(f"\nConsumer {cursor.name!r} is {'stuck' if cursor.is_stuck else 'delayed'}, {_format_lag(cursor)} behind")
+    if cursor.error:
+        _print_error(cursor.error)
+    if cursor.position:
+        common.print_line(f"    Event {cursor.op_id!r} of stream {cursor.stream!r}, at position {cursor.position}")
+    common.print_line(f"    {cursor.advice}")
+    if cursor.key is not None and cursor.reason != "skipped":  # A skipped effect may have no record.
+        command = f"resolve {path} --prefix" if cursor.reason == "uncertain" else f"show {path}"
+        common.print_line(f"    journal {command} {shlex.quote(common.format_key(cursor.key))}")
+
+
+def _cursor_row(cursor: CursorStatus) -> common.Row:
+    return {
+        "consumer": common.format_key(cursor.name),
+        "cursor": cursor.cursor,
+        "lag": _format_lag(cursor) if cursor.lag_seconds else "-",
+        "running": "yes" if cursor.is_running else "no",
+        "stuck": "yes" if cursor.is_stuck else "no",
+    }
+
+
+def _format_lag(cursor: CursorStatus) -> str:
+    return common.format_duration(int(cursor.lag_seconds * 1e9))
 
 
 def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> None:

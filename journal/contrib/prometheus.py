@@ -53,6 +53,8 @@ _STATUS_METRICS: Final = {
     "journal_jobs_failed": (("handler",), "Failed jobs that retention has not deleted."),
     "journal_backlog_age_seconds": (("handler",), "How long the oldest pending or overdue job has waited."),
     "journal_outbox_age_seconds": ((), "How long the oldest outbox entry has waited."),
+    "journal_cursor_lag_seconds": (("cursor",), "The age of the first event that the saved cursor has not reached."),
+    "journal_effects_passed": ((), "Effects that on_unresolved has passed and left undone."),
     "journal_workers": (("handler",), "Running background workers."),
     "journal_jobs_overdue": (
         (),
@@ -143,6 +145,9 @@ def _samples(status: Status) -> Iterator[tuple[str, list[str], float]]:
         yield "journal_limit_waiting_jobs", [limit.name], limit.waiting
     for schedule in status.schedules:
         yield "journal_schedule_late_seconds", [schedule.name], schedule.late_seconds
+    for cursor in status.cursors:
+        yield "journal_cursor_lag_seconds", [cursor.name], cursor.lag_seconds
+    yield "journal_effects_passed", [], status.passed
     for pause in status.pauses:
         yield "journal_pause_age_seconds", [pause.kind, pause.name], max(status.at - pause.at, 0) / 1e9
     yield "journal_jobs_to_retry", [], status.to_retry

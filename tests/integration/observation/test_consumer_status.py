@@ -1,0 +1,190 @@
+"""Consumers and saved cursors in `journal status` and in the metrics."""
+
+import contextlib
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+from typer.testing import CliRunner
+
+import journal
+from journal import Committed, Intent, Journal, Retry
+from journal.admin import Admin, CursorStatus
+from journal.cli.app import app as cli
+from journal.contrib.prometheus import JournalCollector
+from tests.support.cli import not_found, run, run_json
+from tests.support.lmdb_files import flip
+from tests.support.threads import BackgroundCall, wait_until
+
+WEEK_SECONDS = 7 * 86_400
+HOSTILE = "-'\" $(id) \\\n\x1b[2J\u202e"
+
+
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.slow)])
+def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
+    return tmp_path / "the shop's" if request.param == "lmdb" else request.getfixturevalue("postgres_url")
+
+
+@pytest.fixture
+def j(location: Any) -> Iterator[Journal]:
+    with journal.open(location) as opened:
+        yield opened
+
+
+def bouncing_mail(event: Committed) -> list[Intent]:
+    def send() -> None:
+        raise journal.NotPerformed("blocked")
+
+    return [Intent(event.effect_key("mail"), run=send, reconcile=not_found)]
+
+
+def only_cursor(j: Journal) -> CursorStatus:
+    (cursor,) = Admin(j).status().cursors
+    return cursor
+
+
+def metric(j: Journal, name: str, **labels: str) -> Any:
+    registry = CollectorRegistry()
+    registry.register(JournalCollector(j))
+    return registry.get_sample_value(name, {"path": j.path, **labels})
+
+
+def paste_first_command(output: str, answers: str = "") -> str:
+    line = next(line for line in output.splitlines() if line.startswith("    journal "))
+    result = CliRunner().invoke(cli, shlex.split(line)[1:], input=answers)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def test_own_cursor_held_for_a_week_is_stuck_until_its_effect_is_passed(tmp_path: Path) -> None:
+    with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
+        j.append("orders", {}, op_id=HOSTILE)
+        j.save_cursor("receipts", j.recover(intents=bouncing_mail))
+        assert not only_cursor(j).is_stuck
+
+    with journal.open(tmp_path) as j:
+        j.save_cursor("receipts", j.recover(intents=bouncing_mail))
+        assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") >= WEEK_SECONDS
+    result = run("status", tmp_path)
+    assert result.exit_code == 1
+    assert "blocked" in paste_first_command(result.stdout)
+    (cursor,) = run_json("status", tmp_path)[0]["cursors"]
+    assert (cursor["op_id"], cursor["error"]) == (HOSTILE, "NotPerformed: blocked")
+
+    with journal.open(tmp_path) as j:
+        j.save_cursor("receipts", j.recover(intents=bouncing_mail, on_unresolved="pass"))
+        assert metric(j, "journal_effects_passed") == 1
+    result = run("status", tmp_path)
+    assert result.exit_code == 0
+    assert "Passed effects: 1" in result.stdout
+
+
+@pytest.mark.parametrize("intents, error", [(bouncing_mail, "NotPerformed"), (lambda _: 1 / 0, "ZeroDivision")])
+def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, intents: Any, error: str) -> None:
+    j.append("orders", {}, op_id="7")
+    call = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=Retry(attempts=1)))
+    wait_until(lambda: Admin(j).status().needs_operator)
+    assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
+    j.close()
+    call.result()
+
+    result = run("status", location)
+    assert result.exit_code == 1
+    assert f"behind\n    {error}" in result.stdout
+    assert "Event '7' of stream 'orders'" in result.stdout
+
+
+@pytest.mark.parametrize("key", [HOSTILE, ("mail", HOSTILE)], ids=["string", "tuple"])
+def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: Path, key: Any) -> None:
+    options: Any = {
+        "intents": lambda _: [Intent(key, run=lambda: 1 / 0, reconcile=not_found)],
+        "on_uncertain": "stop",
+        "retry": Retry(initial=0.01, maximum=0.05),
+    }
+    with journal.open(tmp_path / "the shop's") as j:
+        j.append("orders", {}, op_id=HOSTILE)
+        j.save_cursor(HOSTILE, 0)
+        call = BackgroundCall(lambda: j.consume(HOSTILE, **options))
+        wait_until(lambda: only_cursor(j).reason == "uncertain")
+    call.result()
+
+    output = run("status", j.path).stdout
+    assert all(line.isprintable() for line in output.splitlines())
+    paste_first_command(output, "yes\nin the log\n7\n")
+
+    with journal.open(j.path) as j:
+        assert (only_cursor(j).reason, only_cursor(j).is_stuck) == ("resolved", False)
+        call = BackgroundCall(lambda: j.consume(HOSTILE, **options))
+        wait_until(lambda: only_cursor(j).lag_seconds == 0)
+    call.result()
+
+
+def test_killed_consumer_lags_once_its_own_stream_has_an_event(j: Journal, location: Any) -> None:
+    code = "import journal, sys; journal.open(sys.argv[1]).consume('receipts', intents=lambda _: [], stream='orders')"
+    with subprocess.Popen([sys.executable, "-c", code, location]) as process:
+        try:
+            wait_until(lambda: j.cursors() and only_cursor(j).is_running)
+        finally:
+            process.kill()
+    wait_until(lambda: not only_cursor(j).is_running)
+    j.append("visits", {}, op_id="1")
+    assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") == 0
+
+    j.append("orders", {}, op_id="1")
+    assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
+    j.close()
+    assert "'receipts' has unread events but no running consumer" in run("status", location).stdout
+
+
+def test_cursor_before_a_compacted_event_is_stuck(j: Journal) -> None:
+    j.save_cursor("receipts", 0)
+    j.compact("orders", j.append("orders", {}, op_id="1").position, past_cursors=["receipts"])
+    assert (only_cursor(j).reason, only_cursor(j).is_stuck) == ("unusable", True)
+
+
+def test_cursor_before_a_corrupt_event_is_stuck(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.save_cursor("receipts", 0)
+        j.append_all("orders", [("1", "to be damaged"), ("2", "intact")])
+    flip(tmp_path, b"to be damaged", 0)
+    (cursor,) = run_json("status", tmp_path)[0]["cursors"]
+    assert (cursor["reason"], cursor["is_stuck"]) == ("corrupt", True)
+
+
+def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) -> None:
+    with journal.open(tmp_path / "original") as j:
+        j.save_cursor("receipts", j.append("orders", {}, op_id="handled").position)
+        j.backup(tmp_path / "backup")
+        j.append("orders", {}, op_id="lost")
+    assert run("store", "restore", tmp_path / "backup", tmp_path / "restored").exit_code == 0
+    with journal.open(tmp_path / "restored") as j:
+        assert only_cursor(j).lag_seconds == 0
+        j.append("orders", {}, op_id="new")
+        assert only_cursor(j).op_id == "new"
+
+
+def test_search_behind_many_jobs_uses_the_streams_unless_they_are_many_too(location: Any) -> None:
+    app = journal.App(location)
+
+    @app.handler
+    def work(number: int) -> None:
+        pass
+
+    with contextlib.closing(app):
+        j = app.journal
+        j.save_cursor("abandoned", 0)
+        work.submit_all((str(number), number) for number in range(1_000))
+        assert only_cursor(j).lag_seconds == 0
+        j.append("visits", {}, op_id="first")
+        j.append("orders", {}, op_id="second")
+        assert only_cursor(j).op_id == "first"
+        for number in range(250):
+            j.append(f"order-{number}", {}, op_id="later")
+        assert only_cursor(j).reason == "distant"
+        assert only_cursor(j).lag_seconds > 0
