@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from itertools import islice
 from typing import Any, Final
 
 from starlette.exceptions import HTTPException
 
 import journal
+from journal._codec.keys import check_name
 from journal._codec.text import parse_labels
+from journal._core.log.streams import FIRST_EPOCH, read_stream
+from journal._core.reports import browsing
+from journal._core.validation import check_int, check_stream
+from journal._support.sizes import STREAM_BYTES_MAX
 from journal.admin import Admin, EffectDetail, JobFilter, Pause, Status
 from journal.ui import fields
 from journal.ui.actions import outcome_of
@@ -104,6 +110,35 @@ def effect(admin: Admin, query: Fields, status: Status) -> Values:
         "refusals": refusals,
         "duplicate": next((each for each in duplicates if each.effect.record.key == key), None),
     }
+
+
+def streams(admin: Admin, query: Fields, _status: Status) -> Values:
+    """List the streams whose names have a prefix."""
+    prefix, after = (
+        check_name(query.get(each, ""), each, STREAM_BYTES_MAX, empty=True) for each in ("prefix", "after")
+    )
+    found = list(islice(browsing.streams(admin._ctx.store, prefix, after, _PAGE_ROWS + 1), _PAGE_ROWS + 1))
+    return {"streams": found[:_PAGE_ROWS], "after": found[-2][0] if found[_PAGE_ROWS:] else None}
+
+
+def stream(admin: Admin, query: Fields, status: Status) -> Values:
+    """Show a page of a stream's events, or the event with an ID."""
+    store, name = admin._ctx.store, check_stream(fields.required(query, "name"))
+    epoch, sequence = read_stream(store, name)
+    if (epoch, sequence) == (FIRST_EPOCH, 0):
+        raise HTTPException(404, f"No stream has the name {name!r}.")
+    if "id" in query:
+        events, following = browsing.find_event(store, name, query["id"]), None
+    else:
+        through = check_int(fields.decode(query, "after", int), "after", 0) if "after" in query else status.head
+        events, following = browsing.event_page(store, name, min(through, status.head))
+    return {"epoch": epoch, "sequence": sequence, "events": events, "after": following}
+
+
+def consumers(_admin: Admin, query: Fields, status: Status) -> Values:
+    """List the saved cursors."""
+    found = [each for each in status.cursors if each.name > query.get("after", "")][: _PAGE_ROWS + 1]
+    return {"cursors": found[:_PAGE_ROWS], "after": found[-2].name if found[_PAGE_ROWS:] else None}
 
 
 def pause(_admin: Admin, query: Fields, status: Status) -> Values:

@@ -26,6 +26,8 @@ SCRIPT: Final = (files("journal.ui") / "static" / "script.js").read_text(encodin
 
 _JSON_CHARS_MAX: Final = 10_000
 """The most characters of a value to display. A stored value can be as large as 16 MiB."""
+_INDENTED_BYTES_MAX: Final = 50_000
+"""Larger values are not indented, because that can make a deeply nested one a hundred times as long."""
 
 
 def source_hash(text: str) -> str:
@@ -48,8 +50,10 @@ def _truncate(text: str, chars_max: int) -> str:
     return text[:chars_max] + (f"… ({omitted:,} more characters)" if omitted > 0 else "")
 
 
-def _pretty(value: Any) -> str:
-    return _lines(_truncate(msgspec.json.format(to_json(value)), _JSON_CHARS_MAX))
+def _indented(encoded: bytes, chars_max: int = _JSON_CHARS_MAX) -> str:
+    if len(encoded) <= _INDENTED_BYTES_MAX:
+        encoded = msgspec.json.format(encoded)
+    return _lines(_truncate(encoded.decode(), chars_max))
 
 
 def _lines(text: str) -> str:
@@ -85,13 +89,14 @@ TEMPLATES.filters.update(
     clip=lambda text, chars_max=500: escape(_truncate(str(text), chars_max)),
     duration=format_duration,
     events=events,
+    indented=_indented,
     json=to_json,
     key=format_key,
     lines=_lines,
     number="{:,}".format,
     phrase=lambda code: HTTPStatus(code).phrase.capitalize(),
     plural=format_count,
-    pretty=_pretty,
+    pretty=lambda value: _indented(msgspec.json.encode(value)),
     relative=_relative,
     second=lambda at: format_time(at).partition(".")[0],
     time=format_time,

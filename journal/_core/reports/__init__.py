@@ -5,6 +5,7 @@
     failures      the unfinished jobs that have an error, grouped by its cause
     search        the jobs that match some filters, also for `App.jobs`
     details       one job or effect, and the effects that need an operator
+    browsing      pages of streams and events, which only the web interface reads, and `Admin` does not offer
     log_entries   the public form of each kind of record
     audit         the differences between an effect's outcomes and the records of its provider
 

@@ -12,6 +12,7 @@ from tests.support.browser import serve
 
 JARGON = re.compile("stalled|unresolved|unfinished|intent|proof", re.IGNORECASE)
 """Words that no page may show."""
+HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=alert(1)>{{7*7}}/../?&#%\u202e" + "W" * 60
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
 POISON = "job?handler=fulfil&id=poison"
@@ -31,6 +32,10 @@ PAGES = {
     "jobs?prefix=se": "sent",
     "bulk?action=retry": "Left out: 1 job with an uncertain effect",
     "effects?duplicates=1": "No known duplicates",
+    "streams?prefix=or": "3 events",
+    "stream?name=orders": "sent@example.org",
+    "stream?name=orders&id=lost": "lost@example.org",
+    "consumers": "No consumers",
     "handlers": "fulfil",
     "pause?kind=effect&name=mail": "Pause this effect",
     "limits": "No limits",

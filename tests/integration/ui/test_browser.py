@@ -21,7 +21,7 @@ from starlette.routing import Route, Router
 from journal import App, Retry, Uncertain
 from journal.admin import Admin
 from journal.testing import ManualClock
-from tests.integration.ui.support import ACTION_PATHS, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
+from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
 from tests.support.incident import Outage
 from tests.support.shop import Shop
@@ -29,7 +29,6 @@ from tests.support.shop import Shop
 pytestmark = pytest.mark.needs("chromium")
 
 DESKTOP: dict[str, Any] = {"viewport": {"width": 1440, "height": 900}}
-HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=alert(1)>{{7*7}}/../?&#%\u202e" + "W" * 60
 
 
 @contextlib.contextmanager

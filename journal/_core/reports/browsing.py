@@ -1,0 +1,87 @@
+"""Pages of streams and of their events, for the web interface. No read grows with the number of either."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final
+
+import msgspec
+
+from journal import _store
+from journal._core import tombstones
+from journal._core.effects.ledger import record_of
+from journal._core.effects.reading import effect_pages
+from journal._core.log.streams import Epoch, read_epoch, read_epochs, sequence_of
+from journal._format.records import EffectEntry, OperationRecord
+from journal._store import Reader, Row
+from journal.values import EffectRecord
+
+_PAGE_EVENTS: Final = 20
+"""Each event takes five reads, which are round trips on a remote store."""
+_EFFECTS_MAX: Final = 10
+"""The effects shown for one event, which may have any number of them."""
+
+
+class Event(msgspec.Struct, frozen=True):
+    """An operation with its first effects. `record` is `None` if it was erased, or if it has a `problem`."""
+
+    position: int
+    problem: str | None = None
+    record: OperationRecord | None = None
+    effects: list[EffectRecord] = []
+    has_more_effects: bool = False
+
+
+def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
+    """Yield the name, epoch and last sequence of each public stream after a name, reading `limit` at a time."""
+    start = _store.STREAMS + max(prefix, after + "\x00").encode()
+    rows = _store.scan_valid(reader, start, _store.prefix_end(_store.STREAMS + prefix.encode()), limit)
+    while sequences := {row.key[1:].decode(): sequence_of(row) for row in islice(rows, limit)}:
+        epochs = read_epochs(reader, sequences)
+        yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items() if not epoch.is_private)
+
+
+def event_page(reader: Reader, stream: str, through: int) -> tuple[list[Event], int | None]:
+    """Return a stream's last events through a position, newest first, and `through` for the next page, if any."""
+    rows: list[Row] = []
+    free_bytes = _store.PAGE_BYTES_MAX
+    position = reader.last_operation(stream, through)
+    while position and len(rows) < _PAGE_EVENTS and free_bytes > 0:
+        rows += reader.read_records([position])
+        free_bytes -= len(getattr(rows[-1].record, "payload", b""))
+        position = reader.last_operation(stream, position - 1)
+    hidden = _hidden_through(reader, stream)
+    return _events(reader, rows, hidden), position if position > hidden else None
+
+
+def find_event(reader: Reader, stream: str, op_id: str) -> list[Event]:
+    """Return a list that has the event with an ID, or is empty."""
+    found = reader.get([_store.identity_key(stream, read_epoch(reader, stream).number, op_id)])
+    return _events(reader, [tombstones.operation_of(row) for row in found if row], _hidden_through(reader, stream))
+
+
+def _hidden_through(reader: Reader, stream: str) -> int:
+    """Return the last position that was reset or compacted. Payloads up to there may still be stored."""
+    epoch = read_epoch(reader, stream)
+    return max(epoch.start, epoch.last_dropped)
+
+
+def _events(reader: Reader, rows: list[Row], hidden: int) -> list[Event]:
+    # No index leads from an operation to an effect whose key the application chose freely. Those that have not
+    # succeeded are few, and matter most.
+    pages = (
+        reader.scan(table, _store.prefix_end(table), _store.PAGE_RECORDS) for table in (_store.OPEN, _store.PHASES)
+    )
+    unaccepted = [row for row in chain(*pages) if row.problem is None]
+    return [_event(reader, row, unaccepted) for row in rows if row.position > hidden]
+
+
+def _event(reader: Reader, row: Row, unaccepted: list[Row[EffectEntry]]) -> Event:
+    record = row.record
+    if not isinstance(record, OperationRecord) or not record.payload:
+        return Event(row.position, row.problem)
+    linked = [record_of(each) for each in unaccepted if each.record.operation == row.position]
+    pages = effect_pages(reader, None, (record.stream, record.epoch, record.op_id), None, _EFFECTS_MAX + 1)
+    effects = list({each.key: each for each in chain(linked, *pages) if each}.values())
+    return Event(row.position, None, record, effects[:_EFFECTS_MAX], len(effects) > _EFFECTS_MAX)

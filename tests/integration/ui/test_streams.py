@@ -1,0 +1,224 @@
+"""The pages of streams and consumers."""
+
+import html
+import re
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from playwright.sync_api import Page, expect
+
+import journal
+from journal import App, Intent, Journal, NotPerformed, Retry
+from journal.admin import Admin
+from journal.values import Committed
+from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.threads import BackgroundCall
+
+
+@pytest.fixture
+def j(tmp_path: Path) -> Iterator[Journal]:
+    with journal.open(tmp_path / "journal") as opened:
+        yield opened
+
+
+def find_on_pages(client: httpx.Client, path: str, pattern: str) -> list[list[str]]:
+    """Follow the links to the next page, and return the matches on each."""
+    pages = [client.get(path).raise_for_status()]
+    while link := re.search(r'href="([^"]+)">Next page', pages[-1].text):
+        pages.append(client.get(pages[-1].url.join(html.unescape(link[1]))).raise_for_status())
+    return [re.findall(pattern, each.text) for each in pages]
+
+
+def time_out() -> None:
+    raise TimeoutError(HOSTILE)
+
+
+@pytest.mark.needs("chromium")
+def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(page: Page, j: Journal) -> None:
+    sent = []
+
+    def mail(address: str) -> None:
+        sent.append(address)
+        if address == "bob@example.org":
+            raise TimeoutError("no answer")
+
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), run=lambda: mail(event.operation), reconcile=lambda _: None)]
+
+    addresses = ["ann@example.org", "bob@example.org", "eve@example.org"]
+    j.append_all("orders", [(f"order-{number}", address) for number, address in enumerate(addresses)])
+    retry = Retry(initial=0.2, maximum=0.2)
+    consumer = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=retry))
+    with mounted(j, allow_writes=True) as client:
+        page.goto(str(client.base_url))
+        row = page.locator(".row", has_text="receipts")
+        expect(row).to_contain_text(re.compile(r"stuck.*Check the provider.*Lag \d", re.DOTALL))
+        row.get_by_role("link", name="order-1", exact=True).click()
+        expect(page.locator("#events")).to_contain_text("Consumer receipts waits at this event")
+        expect(page.locator(".payload")).to_have_text('"bob@example.org"')
+        page.get_by_role("link", name="mail").click()
+        page.get_by_label("It happened").check()
+        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Reason").fill("in the mail log")
+        page.get_by_role("button", name="Record outcome").click()
+        expect(page.locator("#heading .badge")).to_have_text("accepted")
+        page.get_by_role("link", name="Consumers").click()
+        expect(row).to_contain_text(re.compile(r"running.*No lag", re.DOTALL))
+    j.close()
+    consumer.result()
+    assert sent == addresses
+
+
+@pytest.mark.needs("chromium")
+def test_hostile_names_are_inert_and_their_links_work_on_a_phone(page: Page, j: Journal) -> None:
+    name = f"../\x00\n{HOSTILE}"
+    j.append(name, {name: name}, op_id=name, actor=name)
+    j.save_cursor(name, j.recover(intents=lambda _: [Intent(name, run=time_out)]))
+    page.set_viewport_size({"width": 360, "height": 700})
+    with mounted(j) as client:
+        urls = [f"{client.base_url}{path}" for path in ("", "consumers", f"streams?{httpx.QueryParams(prefix=name)}")]
+        for url in urls:
+            response = page.goto(url)
+            assert response
+            assert (response.status, page.locator("[data-evil]").count()) == (200, 0), url
+            text, width, links = page.evaluate(
+                "[document.body.innerText, document.documentElement.scrollWidth,"
+                " [...document.querySelectorAll('.row a')].map(link => link.href)]"
+            )
+            assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
+            urls.extend(set(links) - set(urls))
+    assert sum("/stream?" in url for url in urls) == 2
+
+
+def test_journal_without_handlers_shows_its_consumers_and_nothing_about_jobs(j: Journal) -> None:
+    def decline() -> None:
+        raise NotPerformed("declined")
+
+    j.save_cursor("abandoned", 0)
+    j.append("orders", 1, op_id="7")
+    j.recover(intents=lambda _: [Intent("mail", run=decline)], on_unresolved="pass")
+    with mounted(j) as client:
+        text = re.sub(r"(?s)<(style|script|footer).*?</\1>", "", client.get("").text)
+    assert re.findall("(?i)job|handler|worker|schedule|limit", text) == []
+    assert re.search(r"(?s)passed 1 effect.*behind.*abandoned.*Lag \d", text)
+
+
+def test_paging_lists_each_stream_event_and_consumer_once(j: Journal) -> None:
+    names = [f"n-{number:02}" for number in range(55)]
+    for name in names:
+        j.append(name, 1, op_id="1")
+        j.append("orders", 1, op_id=name)
+        j.save_cursor(name, j.head(), stream=name)
+    with mounted(j) as client:
+        for path in ("streams?prefix=n", "consumers"):
+            assert find_on_pages(client, path, r"<bdi>(n-\d+|orders)<") == [names[:50], names[50:]]
+        names.reverse()
+        assert find_on_pages(client, "stream?name=orders", r"<bdi>(n-\d+)<") == [names[:20], names[20:40], names[40:]]
+
+
+def test_private_stream_is_not_listed(app: App) -> None:
+    @app.handler
+    def refund(order: int) -> None:
+        pass
+
+    refund.submit(1, id="1")
+    with mounted(app) as client:
+        assert find_on_pages(client, "streams", r"stream\?name=(\w+)") == [["orders"]]
+
+
+def test_event_shows_only_its_own_effects(j: Journal) -> None:
+    first, second = j.append_all("orders", [("1", 1), ("10", 2)])
+    j.run_effect(first.effect_key("mail-first"), lambda: None)
+    for number in range(11):
+        j.run_effect(second.effect_key("mail-second", number), lambda: None)
+    j.recover(intents=lambda _: [Intent("mail-custom", run=time_out)])
+    with mounted(j) as client:
+        pattern = r"<bdi>[^<]*mail-(\w+)"
+        assert find_on_pages(client, "stream?name=orders&id=1", pattern) == [["custom", "first"]]
+        assert find_on_pages(client, "stream?name=orders&id=10", pattern) == [["second"] * 10]
+        ((link,),) = find_on_pages(client, "stream?name=orders", r'(search\?[^"]+)">More effects')
+        assert find_on_pages(client, link, pattern) == [["second"] * 11]
+
+
+@pytest.mark.parametrize("removal", ["erase", "compact", "reset"])
+def test_removed_event_does_not_appear(j: Journal, removal: str) -> None:
+    old = j.append("orders", "secret", op_id="old-id", actor="secret")
+    j.run_effect(old.effect_key("secret"), lambda: None)
+    if removal == "erase":
+        Admin(j).erase_stream("orders", actor="ana", reason="requested")
+    elif removal == "compact":
+        j.compact("orders", old.position)
+    else:
+        j.reset("orders")
+    j.append("orders", "fresh-payload", op_id="new")
+    with mounted(j) as client:
+        assert find_on_pages(client, "stream?name=orders", "secret|old-id|fresh-payload") == [["fresh-payload"]]
+        for query in ("id=old-id", f"after={old.position}"):
+            assert find_on_pages(client, f"stream?name=orders&{query}", "secret") == [[]]
+
+
+def test_payload_of_the_maximum_size_is_cut_and_ends_its_page(j: Journal) -> None:
+    j.append("files", "small", op_id="file-1")
+    j.append("files", "<" * (16 * 2**20 - 2), op_id="file-2")
+    with mounted(j) as client:
+        assert find_on_pages(client, "stream?name=files", r"<bdi>file-(\d)") == [["2"], ["1"]]
+        assert len(client.get("stream?name=files&id=file-2").raise_for_status().text) < 100_000
+
+
+def test_invalid_query_is_rejected(app: App) -> None:
+    with mounted(app) as client:
+        for path in (
+            "stream",
+            "stream?name=orders&after=x",
+            "stream?name=orders&after=-1",
+            "streams?prefix=" + "x" * 600,
+        ):
+            assert client.get(path).status_code == 400, path
+        assert client.get("stream?name=order").status_code == 404
+
+
+def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    reads: Counter[str] = Counter()
+
+    def count(method: str) -> None:
+        read = getattr(j._ctx.store, method)
+
+        def counted(*arguments: Any, **options: Any) -> Any:
+            result = read(*arguments, **options)
+            rows = getattr(result, "operations", result)
+            reads.update({method: 1, "rows": len(rows) if isinstance(rows, list) else 0})
+            return result
+
+        monkeypatch.setattr(j._ctx.store, method, counted)
+
+    for method in (
+        "get",
+        "scan",
+        "scan_back",
+        "locate",
+        "read_log",
+        "read_records",
+        "read_operations",
+        "last_operation",
+    ):
+        count(method)
+    totals = []
+    with mounted(j) as client:
+        for numbers in (range(260), range(260, 320)):
+            for number in numbers:
+                event = j.append("orders", number, op_id=str(number))
+                j.run_effect(event.effect_key("mail"), lambda: None)
+                j.append(f"user-{number}", number, op_id="1")
+                j.reset(f"user-{number}")
+            j.save_cursor("receipts", 0)
+            reads.clear()
+            for path in ("", "consumers", "streams?prefix=user", "stream?name=orders", "stream?name=orders&id=7"):
+                client.get(path).raise_for_status()
+            totals.append(reads.copy())
+            j.delete_cursor("receipts")
+    assert totals[0] == totals[1]
+    assert totals[0]["rows"] > 100
