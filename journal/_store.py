@@ -308,7 +308,8 @@ class Store(Reader, Protocol):
     Attributes:
         location: A path or URL without credentials.
         owner: The ID under which this handle writes intents; 0 if it is read-only.
-        is_restored: Whether there may be an unconfirmed row under `RESTORED_KEY`.
+        is_restored: Whether there may be an unconfirmed row under `RESTORED_KEY`. A remote store must also set it
+            for a confirmed one.
         is_remote: Whether reads wait for the network, and so must not run on an event loop.
         closed_reason: Why the store can no longer be used. Its methods then raise `JournalClosedError`.
     """

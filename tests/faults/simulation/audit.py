@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import bisect
 import math
 from collections import defaultdict
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -59,6 +61,8 @@ class Audit:
     def __init__(self, sim: Simulation) -> None:
         self.sim = sim
         self.log: list[Row] = []
+        self.positions = [0]
+        """Every head that the log has had, including those that a restore has lost."""
         self.events: defaultdict[Any, list[Row]] = defaultdict(list)
         self.rejected: dict[EffectEntry, Call] = {}
         """The intents whose `run` succeeded with a result that cannot be stored."""
@@ -67,6 +71,23 @@ class Audit:
         self._in_flight: dict[bytes, Process] = {}
         self._lookups: dict[tuple[Process, Any], tuple[int, int]] = {}
         """The key's position and the time when a process last started to look it up."""
+
+    @property
+    def head(self) -> int:
+        """The position of the last record."""
+        return self.log[-1].position if self.log else 0
+
+    def through(self, position: int | None) -> list[Row]:
+        """Return the records up to a position, or all of them."""
+        if position is None:
+            return self.log
+        return self.log[: bisect.bisect_right(self.log, position, key=attrgetter("position"))]
+
+    def at(self, position: int) -> Row:
+        """Return the record at a position."""
+        row = self.through(position)[-1]
+        self.sim.check(row.position == position, "position has no record", position)
+        return row
 
     def rows(self, kind: type) -> list[Row]:
         """Return the records of one type."""
@@ -77,15 +98,20 @@ class Audit:
         return self.events[key][-1].position if self.events[key] else 0
 
     def truncate(self, head: int) -> None:
-        """Drop the records that a restored journal lacks."""
-        del self.log[head:]
+        """Replace the records that a restored journal lacks with its gap."""
+        self.log = self.through(head) + self.sim.store.read_log(head, 1)
+        self._note_position(self.head)
         for events in self.events.values():
             events[:] = [row for row in events if row.position <= head]
+
+    def _note_position(self, position: int) -> None:
+        self.sim.check(position > self.positions[-1], "position was used twice", position)
+        self.positions.append(position)
 
     def committed(self, process: Process) -> None:
         """Check the records that a process has just committed."""
         check = self.sim.check
-        rows = self.sim.store.read_log(len(self.log), 1_000)
+        rows = self.sim.store.read_log(self.head, 1_000)
         if rows:
             self.sim.check_commit(rows)
         for row in rows:
@@ -102,11 +128,12 @@ class Audit:
                 check(record.op_id not in op_ids, "duplicate operation", row)
             self.sim.check_record(process, row)
             self.log.append(row)
+            self._note_position(row.position)
 
     def _is_valid_late_outcome(self, process: Process, entry: EffectEntry) -> bool:
         if not entry.previous:
             return entry.owner == process.owner
-        original = self.log[entry.previous - 1].record  # A worker marks it as dealt with.
+        original = self.at(entry.previous).record  # A worker marks it as dealt with.
         return original.via is VIA_RUN and entry == replace(original, via=VIA_RECONCILE, previous=entry.previous)
 
     def _check_event(self, process: Process, row: Row, last_of_commit: Any) -> None:
@@ -258,7 +285,7 @@ class Audit:
 
     def _may_be_lost(self, call: Call) -> bool:
         """Return whether a restore may have lost an attempt. Jobs and `recover` allow for that after the confirmation."""
-        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "probe"))
+        looks_up_first = self.sim.name == "jobs" or call.name.startswith(("recover", "probe", "consume"))
         return call.process.is_restored or (looks_up_first and read_restored(self.sim.store) is not None)
 
     def commit_failed(self, process: Process, write: Pending) -> None:

@@ -7,6 +7,8 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from journal._core.consumers.consume import EffectConsumer
+from journal._core.consumers.project import ReadModelConsumer
 from journal._core.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
 from journal._core.effects.calls import EffectCall, Progress
 from journal._core.jobs.changes import endings
@@ -18,9 +20,11 @@ from journal._core.jobs.running import history
 from journal._core.jobs.running.branches import Replay
 from journal._core.jobs.running.execution import Execution
 from journal._core.jobs.running.recording import JobRecorder, Recorder
+from journal._core.log import restores
 from journal._core.requests import Acquire, Run
 from journal._format import job_index as keys
-from journal._format.records import VIA_RECONCILE, VIA_RUN, Via
+from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
+from journal._storage import gaps
 from journal._store import Write
 from recovery import Verdict
 from recovery.window import Window
@@ -75,6 +79,17 @@ def _without_limits(real: Any, permit: Permit) -> Any:
     return real(permit) or {keys.pause_key("effect", permit.spec.name): 0}
 
 
+def _skip_stop(real: Any, consumer: EffectConsumer) -> Any:
+    stop = yield from real(consumer)
+    if stop is not None:
+        consumer._cursor.position = stop.position
+    return stop
+
+
+def _read_after_saved_cursor(real: Any, consumer: ReadModelConsumer, _checkpoint: int, reader: Any) -> Any:
+    return real(consumer, consumer._cursor.row.cursor, reader)
+
+
 def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
     return Bug(lookups, "_knowledge", lambda real, *case: real(*case).replace(knowledge, "ended"), violation, faults)
 
@@ -102,8 +117,18 @@ EFFECT_BUGS: Final = {
     "window never ends": Bug(
         EffectCall, "is_repeatable", lambda real, call, last: real(call, replace(last, first_at=1 << 62)), "repeated"
     ),
+    "gap has a fixed size": Bug(gaps, "_gap_end", lambda _, head: head + GAP_END_MIN, "used twice", {"restore": 1}),
 }
 
+CONSUMER_BUGS: Final = {
+    "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
+    "checkpoint is ignored": Bug(
+        ReadModelConsumer, "_read_page", _read_after_saved_cursor, "each event once", {"restore": 0, "rebuild": 0}
+    ),
+    "gap is ignored": Bug(
+        restores, "surviving_cursor", lambda _real, _reader, cursor, _head: cursor, "lost checkpoint", {"restore": 1}
+    ),
+}
 
 _CROWD: Final = {"processes": 4, "callers": 12, "orders": 5, "calls": 7, "always-silent": 0}
 _FLOW: Final = _CROWD | {"time": True, "steps": 500}

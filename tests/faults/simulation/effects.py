@@ -67,7 +67,7 @@ class EffectSimulation(Simulation):
 
     def _start_append(self, append: methodcaller) -> None:
         def check(results: list[Committed]) -> None:
-            stored = [_identity(self.audit.log[result.position - 1].record) for result in results]
+            stored = [_identity(self.audit.at(result.position).record) for result in results]
             self.check(list(map(_identity, results)) == stored, "append returned a wrong result", results)
 
         self.start("append", append, check, (journal.IdentityConflictError, journal.SequenceConflictError))
@@ -122,7 +122,7 @@ class EffectSimulation(Simulation):
 
     def _recover(self) -> None:
         choose = self.random.choice
-        after = self.random.randint(0, len(self.audit.log)) if self.chance(0.3) else 0
+        after = choose(self.audit.positions) if self.chance(0.3) else 0
         recovery = Recovery(self, after, stream=choose((None, None, choose(STREAMS))), limit=choose((None, None, 2)))
         if self.chance(0.5):
             recovery.options |= {"on_unresolved": recovery.on_unresolved, "on_uncertain": recovery.on_uncertain}
@@ -176,7 +176,7 @@ class Recovery:
         self.options = {"on_uncertain": "accept", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
         self.seen: dict[int, Any] = {}
         self._sim = sim
-        self._after = after  # It is a position in the current log, even after a restore.
+        self._after = after
         self._answers: dict[Any, str] = {}
         # An iterator reports an orphan if a direct call or `clear_effect` has changed the order of the effects.
         self._is_lazy = sim.has_faults and sim.chance(0.3)
@@ -187,7 +187,8 @@ class Recovery:
 
     def check(self, settled: Settled) -> None:
         """Check that everything through the cursor settled or was passed, and that a stop is at the next operation."""
-        sim, after = self._sim, self._after
+        sim = self._sim
+        after = max((row.position for row in sim.audit.through(self._after)), default=0)  # A restore may have lost it.
         sim.check(settled >= after, "cursor went back", settled)
         for row in sim.audit.rows(OperationRecord):
             if row.position <= after or self.options["stream"] not in (None, row.record.stream):

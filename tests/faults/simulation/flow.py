@@ -102,15 +102,16 @@ class Flow:
 
     def _set_paused(self, action: str, target: tuple[Any, str]) -> None:
         def act(process: AppProcess) -> None:
-            first = len(self.sim.audit.log)
+            first = self.sim.audit.head
             getattr(Admin(process.app.journal), action)(*target, actor="ann", reason="checked")
-            states = {self._is_paused(target, end) for end in range(first, len(self.sim.audit.log) + 1)}
+            ends = [first, *(row.position for row in self.sim.audit.log if row.position > first)]
+            states = {self._is_paused(target, end) for end in ends}
             self.sim.check(process.is_killed or (action == "pause") in states, f"{action} was lost", target)
 
         self.sim.start_in_app(f"{action} {target}", act)
 
     def _is_paused(self, target: tuple[str, str], through: int | None = None) -> bool:
-        records = (row.record for row in reversed(self.sim.audit.log[:through]) if type(row.record) is PauseRecord)
+        records = (row.record for row in reversed(self.sim.audit.through(through)) if type(row.record) is PauseRecord)
         return next((pause.state == "paused" for pause in records if (pause.kind, pause.name) == target), False)
 
     def resume_all(self) -> None:
@@ -189,12 +190,12 @@ class Flow:
         return bool(self._new_starts(limit))
 
     def _new_starts(self, limit: LimitRecord) -> list[int]:
-        before = defaultdict(int, self.sim.audit.log[limit.previous - 1].record.starts if limit.previous else ())
+        before = defaultdict(int, self.sim.audit.at(limit.previous).record.starts if limit.previous else ())
         return [at for at, number in limit.starts for _ in range(number - before[at])]
 
     def _moved_starts(self, limit: LimitRecord) -> Counter[int]:
         """Return the recent starts that a record has taken back, to count them again."""
-        before = self.sim.audit.log[limit.previous - 1].record.starts if limit.previous else ()
+        before = self.sim.audit.at(limit.previous).record.starts if limit.previous else ()
         recent = Counter({at: number for at, number in before if at > limit.at - limit.period})
         return recent - Counter(dict(limit.starts))
 

@@ -166,14 +166,14 @@ class JobSimulation(Simulation):
         return [row.record.op_id for row in self.audit.rows(OperationRecord)]
 
     def job(self, order: str, before: int | None = None) -> Any:
-        records = (row.record for row in reversed(self.audit.log[:before]))
+        records = (row.record for row in reversed(self.audit.through(before)))
         return next((job for job in records if type(job) is JobRecord and job.op_id == order), None)
 
     def is_finished(self, order: str) -> bool:
         return (job := self.job(order)) is not None and job.status in FINISHED
 
     def order_of(self, record: CallRecord | MessageRecord) -> Any:
-        return self.audit.log[int.from_bytes(record.job[:8]) - 1].record.op_id
+        return self.audit.at(int.from_bytes(record.job[:8])).record.op_id
 
     def was_left_unread(self, order: str, name: str, message_id: str | None = None) -> bool:
         marks = (row.record for row in self.audit.rows(MessageRecord) if is_unread(row.record))
@@ -205,7 +205,7 @@ class JobSimulation(Simulation):
 
     def _check_job(self, process: Process, job: JobRecord, last: JobRecord | None) -> None:
         order = job.op_id
-        self.check((self.audit.log[job.previous - 1].record if job.previous else None) is last, "stale job", order)
+        self.check((self.audit.at(job.previous).record if job.previous else None) is last, "stale job", order)
         if last is not None:
             self.check(last.status not in FINISHED or job.status == last.status, "finished job was changed", order)
             if last.owner not in (0, process.owner, job.owner):

@@ -16,16 +16,19 @@ import pytest
 from greenlet import getcurrent
 
 import journal
-from journal._core.consumers import recover
+from journal._core.consumers import consume, recover
 from journal._core.requests import Acquire, DeadlineError, Pause
+from journal._format.records import GAP_END_MIN
 from journal._runtime import driver, handle, singleflight, sync_driver
 from journal._runtime.threads import ThreadCall, ThreadPool
-from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass
+from journal._storage import gaps
+from journal._store import Decision, OperationPage, OwnerStatus, Pending, Receipt, SpaceClass, read_restored
 from journal.app import context, results, session
 from journal.app.worker import dispatcher as worker
 from recovery import Stop
+from recovery.walker import Walker
 from recovery.window import Window
-from tests.faults.simulation.scheduler import Event, Lock, PollingWakeup, RLock, Thread, Wakeup, pause
+from tests.faults.simulation.scheduler import SECOND, Event, Lock, PollingWakeup, RLock, Thread, Wakeup, pause
 
 if TYPE_CHECKING:
     from tests.faults.simulation.simulation import Simulation
@@ -41,7 +44,7 @@ class Call:
     def __init__(self, process: Process, name: str) -> None:
         self.process = process
         self.name = name
-        self.first_head = len(process.sim.audit.log)
+        self.first_head = process.sim.audit.head
         self.runner: Any = None
         self.interrupts = 0
         self.acquired: dict[Any, int] = {}
@@ -72,8 +75,9 @@ class Process:
         self.sim = sim
         sim.processes.append(self)
         self.owner = len(sim.processes)
-        self.is_restored = sim.restored_head() is not None
         self.is_remote = sim.chance(0.3)
+        mark = read_restored(sim.store)
+        self.is_restored = mark is not None and (self.is_remote or not mark.confirmed_at)
         self.closed_reason: str | None = None
         self.is_closing = False
         self.killed_at: float = math.inf
@@ -194,7 +198,7 @@ class Process:
 @contextlib.contextmanager
 def simulated_runtime(sim: Simulation) -> Iterator[None]:
     """Replace the journal's store, threads and timeouts, and observe when calls acquire keys and recoveries stop."""
-    real_acquire, real_halt = driver.Driver.acquire, Window.halt
+    real_acquire, real_halt, real_walk = driver.Driver.acquire, Window.halt, Walker.walk
     timeout_probability = sim.random.choice((0.02, 0.1, 0.5))
 
     def newest_process(*_: Any) -> Process:
@@ -213,8 +217,13 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
         current_call.get().halts.append((position if isinstance(cause, Stop | Exception) else -1, sim.steps))
         real_halt(self, position, cause)
 
+    def walk(self: Any) -> Any:
+        current_call.get().halts.clear()  # They belong to a consumer's previous round.
+        return real_walk(self)
+
     def pause_seconds(self: driver.Driver, request: Pause) -> float:
-        if request.seconds == 0 or (request.seconds is None and sim.chance(timeout_probability)):
+        may_end = request.seconds is None or (sim.has_delays and request.seconds < math.inf)
+        if request.seconds == 0 or (may_end and sim.chance(timeout_probability)):
             raise DeadlineError
         return 0
 
@@ -238,8 +247,11 @@ def simulated_runtime(sim: Simulation) -> Iterator[None]:
         patch.setattr(worker, "secrets", SimpleNamespace(randbits=sim.random.getrandbits))
         patch.setattr(worker.Dispatcher, "__hash__", lambda self: self.id)  # Workers are in a set.
         patch.setattr(session.Session, "background_loop", lambda _: sim.loop)
+        patch.setattr(gaps, "time", SimpleNamespace(time_ns=lambda: GAP_END_MIN * 1_000 + (sim.steps + 1) * SECOND))
+        patch.setattr(consume, "_SAVE_SECONDS", 0.1)
         patch.setattr(recover, "_PROGRESS_SECONDS", 0)
         patch.setattr(driver.Driver, "acquire", acquire)
         patch.setattr(driver.Driver, "pause_seconds", pause_seconds)
         patch.setattr(Window, "halt", halt)
+        patch.setattr(Walker, "walk", walk)
         yield

@@ -14,12 +14,14 @@ from greenlet import getcurrent
 import journal
 from journal._core.effects.ledger import record_of
 from journal._format.records import EffectEntry, RestoredRow
+from journal._storage.gaps import decide_gap
 from journal._storage.memory import MemoryStore
 from journal._store import RESTORED_KEY, Pending, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import Interrupt, Scheduler, Thread, pause
+from tests.faults.simulation.store import RestoredStore
 from tests.support.stubs import Boom
 
 STORE_ERRORS: Final = (
@@ -44,6 +46,8 @@ class Simulation(Scheduler, abc.ABC):
     event_probabilities: tuple[float, ...]
     process_type: type[Process] = Process
     wait_timeout: float = 30
+    has_delays = False
+    """Whether a pause of a given length can end, as a consumer's delay must."""
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed)
@@ -233,7 +237,7 @@ class Simulation(Scheduler, abc.ABC):
             self.check(False, "unexpected error", call, error)
             self.log("".join(traceback.format_exception(error)))
         if record := getattr(error, "record", None):
-            self.check(record == record_of(self.audit.log[record.position - 1]), "error has a wrong record", record)
+            self.check(record == record_of(self.audit.at(record.position)), "error has a wrong record", record)
         if isinstance(error, journal.errors.EffectConflictError | journal.errors.EffectInFlightError):
             reasons = [row.record.reason for row in self.audit.rows(EffectEntry)]
             self.check(repr(call) not in reasons, "rejected decision was recorded", call)
@@ -301,10 +305,13 @@ class Simulation(Scheduler, abc.ABC):
             process.kill()
         self.clock_offset += 1_000
         del self.writes[self.random.randint(0, len(self.writes)) :]
-        head = sum(len(write.records) for write in self.writes)
-        self.writes.append(Write(rows=[(RESTORED_KEY, encode(RestoredRow("copy", head, self.now())))]))
-        self.store = MemoryStore()
+        self.store = RestoredStore()
         self.store.commit(lambda: [Pending(write) for write in self.writes], 0)
+        head = self.store.head()
+        mark = RestoredRow("copy", head, self.now())
+        opening = [Write(rows=[(RESTORED_KEY, encode(mark))]), decide_gap(mark, self.now(), self.store, None)]
+        self.store.commit(lambda: [Pending(write) for write in opening], 0)
+        self.writes += opening
         self.audit.truncate(head)
         self.log(f"the journal is restored to position {head}")
 

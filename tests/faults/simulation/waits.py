@@ -128,7 +128,7 @@ class Waits:
         elif type(record) is CallRecord and (record.name, record.answer) == ("message", ()):
             order = sim.order_of(record)
             is_empty = self.count_in_time(order, "message", record) <= self._count_taken(order)
-            was_expired = record.previous and sim.audit.log[record.previous - 1].record.answer == ()
+            was_expired = record.previous and sim.audit.at(record.previous).record.answer == ()
             sim.check(is_empty or was_expired, "wait expired despite a message", order)
         elif type(record) is OperationRecord and record.op_id in children_of(record.op_id[0]):
             parent = sim.job(record.op_id[0])
