@@ -1,5 +1,6 @@
 """Cursors after a restore. `tests/faults/postgres/test_failover.py` makes the same checks after a failover."""
 
+import contextlib
 import itertools
 import time
 from collections.abc import Callable
@@ -10,11 +11,14 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Intent, Journal
+from journal import App, Intent, Journal, Retry
+from journal.admin import Admin
 from journal.errors import CorruptRecordError, InvalidCursorError
+from tests.support.cli import run
 from tests.support.cursors import append, check_lost, check_valid
 from tests.support.postgres import sql
-from tests.support.threads import BackgroundCall
+from tests.support.stubs import Boom, raising
+from tests.support.threads import BackgroundCall, wait_until
 
 Open = Callable[..., Journal]
 
@@ -145,3 +149,41 @@ def test_corrupt_gap_is_not_reported_for_each_of_its_positions(restore: Open, op
     assert [finding.position for finding in j.verify()] == [end]
     with pytest.raises(CorruptRecordError):
         list(j.read("s", after=2))
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_gap_private_stream_failure_and_transfer_survive_moving_and_rebuilding(
+    postgres_url: str, tmp_path: Path
+) -> None:
+    def welcome(name: str) -> None: ...
+
+    source = tmp_path / "source"
+    with journal.open(tmp_path / "original") as j:
+        j.save_cursor("saved", append(j, "kept"))
+        j.backup(tmp_path / "backup")
+    journal.restore(tmp_path / "backup", source)
+    transfer = [("ann", "debit", -5), ("bob", "credit", 5)]
+    with contextlib.closing(App(source)) as app:
+        handler = app.handler(welcome)
+        j = app.journal
+        committed = j.append_across([*transfer, (handler, "job", "Ann")])
+        options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(attempts=1, initial=3600)}
+        call = BackgroundCall(lambda: j.consume("saved", **options))
+        wait_until(lambda: Admin(j).status().cursors[0].is_stuck)
+        log = list(j.log())
+    call.result()
+
+    assert run("store", "move", source, postgres_url).exit_code == 0
+    assert run("store", "move", postgres_url, tmp_path / "moved").exit_code == 0
+    with journal.open(tmp_path / "moved") as j:
+        assert list(j.verify()) == []  # The rebuild would repair an index that the moves had lost.
+        j.rebuild()
+
+        assert (list(j.log()), list(j.verify())) == (log, [])
+        assert j.streams() == ["ann", "bob", "s"]
+        assert [each.position for each in j.append_across(transfer)] == [each.position for each in committed[:2]]
+        (saved,) = Admin(j).status().cursors
+        assert (saved.cursor, saved.is_stuck, saved.is_running) == (1, True, False)
+        assert "no template" in str(saved.error)
+        check_lost(j, 2, backup_head=1, unread=["debit", "credit"])

@@ -13,7 +13,7 @@ import journal
 from journal import App, Committed, Intent, Journal, Retry, errors
 from journal.admin import Admin
 from tests.support.peer import Peer
-from tests.support.postgres import Cluster, connect
+from tests.support.postgres import Cluster, connect, sql
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import BackgroundCall, BlockingStub, start_together, wait_until
 
@@ -252,6 +252,31 @@ def test_standby_takes_over_when_the_owner_is_killed(j: Journal, start_peer: Cal
     j.wait_for_cursor("mail", order(j, "3"), timeout=60)
 
     assert send.calls == [("3",)]
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_standby_takes_over_from_a_silent_owner_which_repeats_nothing(postgres_url: str) -> None:
+    send_late, send = Stub("sent"), Stub("sent")
+    frozen = BlockingStub()
+
+    def intents(event: Committed) -> list[Intent]:
+        frozen()
+        return mail(send_late)(event)
+
+    with journal.open(postgres_url) as owner:
+        order(owner, "1")
+        consume(owner, send_late, intents=intents)
+        frozen.wait_until_entered()
+        with journal.open(postgres_url) as standby:
+            consume(standby, send)
+
+            sql(postgres_url, "UPDATE header SET silent_after = '0'")
+            standby.wait_for_cursor("mail", order(standby, "2"))
+        frozen.open()
+        owner.wait_for_cursor("mail", order(owner, "3"))
+
+    assert (send.calls, send_late.calls) == ([("1",), ("2",)], [("3",)])
 
 
 @pytest.mark.slow
