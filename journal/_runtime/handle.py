@@ -173,7 +173,8 @@ class Handle:
         self.repairs: list[_store.Decision] = []  # to commit whenever a remote store turns out to have lost commits
         self._pid = os.getpid()
         self._may_have_lost_outcomes = False
-        if self.store.is_restored and not readonly and (mark := _store.read_restored(self.store)):
+        mark = _store.read_restored(self.store) if self.store.is_restored and not readonly else None
+        if mark is not None and not mark.confirmed_at:
             self.log.emit("warning", "journal_restored", incarnation=mark.incarnation, head=mark.head)
         if remote is not None:
             remote.session.on_restored, remote.on_heartbeat = self._on_restored, self._on_heartbeat

@@ -17,7 +17,7 @@ from journal.errors import CorruptRecordError, InvalidCursorError
 from tests.support.cli import run
 from tests.support.cursors import append, check_lost, check_valid
 from tests.support.postgres import sql
-from tests.support.stubs import Boom, raising
+from tests.support.stubs import Boom, RecordingLogger, raising
 from tests.support.threads import BackgroundCall, wait_until
 
 Open = Callable[..., Journal]
@@ -104,6 +104,16 @@ def test_gap_survives_pruning_rebuilding_and_another_restore(restore: Open, tmp_
     assert [entry.kind for entry in second.log()] == ["operation", "gap", "pruned", "gap", "pruned", "operation"]
     assert second.stats().records == 6
     assert list(second.verify()) == []
+
+
+def test_only_an_unconfirmed_restore_is_logged_at_opening(restore: Open, open_journal: Open) -> None:
+    j = restore(logger=(log := RecordingLogger()))
+    j.confirm_restored()
+    j.close()
+
+    open_journal(logger=log)
+
+    assert len(log.named("journal_restored")) == 1
 
 
 def test_only_the_first_writer_appends_a_gap(restore: Open, open_journal: Open) -> None:
