@@ -119,9 +119,14 @@ def _with_failure(reader: _store.Reader, status: CursorStatus, failure: records.
     if failure.key is None:
         return replace(status, error=failure.error, is_stuck=failure.is_stuck, reason="error")
     key = decode_key(failure.key)
-    record = ledger.record_of(ledger.read_effect(reader, failure.key))
+    state = ledger.read_effect(reader, failure.key)
+    record = ledger.record_of(state)
     if failure.reason == "uncertain" and (record is None or record.phase != "uncertain" or record.via == "resolve"):
         return replace(status, key=key, reason="resolved")
-    error = (record and (record.error or record.reason)) or f"The consumer has stopped at an effect ({failure.reason})."
+    error = (record.error or record.reason) if record else None
+    if not error and state and (previous := _store.superseded(state.position, state.record)):
+        # The event that makes an effect uncertain does not repeat the error of the attempt.
+        error = getattr(reader.read_records([previous])[0].record, "error", None)
+    error = error or f"The consumer has stopped at an effect ({failure.reason})."
     is_stuck = failure.is_stuck or failure.reason == "uncertain"
     return replace(status, error=error, is_stuck=is_stuck, key=key, reason=failure.reason)
