@@ -12,6 +12,7 @@ from typing import Any, Final
 import structlog  # Not on first use: a child that is forked during an import would deadlock on the import lock.
 
 from journal._codec.keys import decode_key, encode_key, key_text
+from journal._codec.log_lines import UNTRUSTED_FIELDS, format_line, format_untrusted
 from journal._core.reports.log_entries import app_event, describe
 from journal._format.records import (
     ACCEPTED,
@@ -33,10 +34,10 @@ from journal._format.records import (
     kind_of,
 )
 from journal._store import Receipt
-from journal._support.redaction import escape
 from journal.errors import CommitFailedError, CorruptRecordError, JournalUnavailableError
 
 _LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+_STANDARD: Final = (logging.Logger, logging.LoggerAdapter)
 
 EFFECT_EVENTS: Final = {
     Phase.INTENT: ("info", "effect_intended"),
@@ -54,7 +55,7 @@ class EventLog:
 
     def __init__(self, logger: Any, journal_id: str) -> None:
         logger = logging.getLogger("journal") if logger is None else logger
-        self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, logging.Logger) else bool
+        self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, _STANDARD) else bool
         self._logger = structured(logger)
         self._journal_id = journal_id
         self._traceparent = getattr(logger, "_journal_traceparent", None)
@@ -71,8 +72,8 @@ class EventLog:
         if self.is_enabled(_LEVELS[level]):
             with contextlib.suppress(Exception):
                 fields = {name: value for name, value in fields.items() if value is not None}
-                for name in fields.keys() & {"error", "reason"}:  # Another system may have written the text.
-                    fields[name] = escape(fields[name])
+                for name in fields.keys() & UNTRUSTED_FIELDS:
+                    fields[name] = format_untrusted(name, fields[name])
                 if "key" in fields:
                     fields["key"] = key_text(decode_key(encode_key(fields["key"])))
                 getattr(self._logger, level)(event, journal_id=self._journal_id, **fields)
@@ -145,12 +146,31 @@ def _describe(record: LogRecord, sequence: int, elapsed_ms: float | None) -> tup
 
 
 def check_logger(logger: Any) -> None:
-    """Raise `TypeError` unless `logger` is `None` or has structlog's four methods."""
+    """Raise `TypeError` unless `logger` is `None`, is a standard logger, or has structlog's four methods."""
+    if logger is None or isinstance(logger, _STANDARD):
+        return
+    if logger is logging:
+        raise TypeError("logger must be a logger, not the module logging; pass logging.getLogger()")
     if isinstance(logger, type) and isinstance(inspect.getattr_static(logger, "info", None), FunctionType):
         raise TypeError(f"logger must be an instance, not the class {logger.__name__}; pass {logger.__name__}()")
     missing = [level for level in _LEVELS if not callable(getattr(logger, level, None))]
-    if logger is not None and missing:
+    if missing:
         raise TypeError(f"logger must have the methods {', '.join(_LEVELS)}; {logger!r} has no {', '.join(missing)}")
+    for level in _LEVELS:
+        if not _accepts_events(getattr(logger, level)):
+            raise TypeError(
+                f"logger.{level} must accept (event, **fields) and must not be async; "
+                f"pass logging.getLogger() or structlog.get_logger() instead of {logger!r}"
+            )
+
+
+def _accepts_events(method: Callable[..., Any]) -> bool:
+    try:
+        with contextlib.suppress(ValueError):  # A method that is written in C may have no signature.
+            inspect.signature(method, follow_wrapped=False).bind("event", any_field=None)
+    except TypeError:
+        return False
+    return not inspect.iscoroutinefunction(method)
 
 
 def structured(logger: Any) -> Any:
@@ -158,12 +178,10 @@ def structured(logger: Any) -> Any:
     logger = logging.getLogger("journal") if logger is None else logger
     if isinstance(logger, logging.Logger):
         return structlog.stdlib.BoundLogger(logger, [structlog.stdlib.filter_by_level, _render], {})
+    if isinstance(logger, logging.LoggerAdapter):
+        return structlog.BoundLogger(logger, [_render], {})
     return logger
 
 
 def _render(_: Any, __: str, fields: MutableMapping[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
-    pairs = [f"{name}={value!r}" for name, value in fields.items() if name not in ("event", "traceback")]
-    text = " ".join([fields.pop("event"), *pairs])
-    if "traceback" in fields:
-        text += "\n" + fields["traceback"].rstrip()
-    return ("%s", text), {"extra": fields}
+    return ("%s", format_line(fields.pop("event"), fields)), {"extra": fields}

@@ -1,18 +1,13 @@
-"""`journal audit providers` and `journal audit logs`.
-
-Only log lines with the journal's ID are compared. They are JSON, or contain the library's standard logging message. With
-structlog's JSONRenderer, `event` is the event name. With ProcessorFormatter on a standard logging handler, `event` is a
-message whose first word is the event name.
-"""
+"""`journal audit providers` and `journal audit logs`."""
 
 from __future__ import annotations
 
-import ast
+import contextlib
 import gzip
+import marshal
 import re
+import sqlite3
 import zlib
-from bisect import bisect_right
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,7 +18,9 @@ import typer
 
 from journal import Journal, JournalError
 from journal._codec.keys import key_text
+from journal._codec.log_lines import Fields, find_line, is_logged_as
 from journal._core.reports.log_entries import APP_EVENTS, APP_KINDS, JOB_EVENTS, app_event
+from journal._runtime.logs import EFFECT_EVENTS
 from journal._support.redaction import error_text
 from journal.cli import common
 from journal.cli.progress import progress
@@ -38,13 +35,7 @@ EVENTS: Final = {
     "private": "stream_made_private",
     "replica": "replica_bound",
     "tombstones": "tombstones_recorded",
-    "intent": "effect_intended",
-    "accepted": "effect_accepted",
-    "uncertain": "effect_uncertain",
-    "failed": "effect_failed",
-    "released": "effect_unresolved",
-    "cleared": "effect_cleared",
-    "late": "effect_reported_late",
+    **{phase.name.lower(): event for phase, (_, event) in EFFECT_EVENTS.items()},
 }
 """The log event for each kind of record that is not an app's, and for each phase of an effect."""
 _COMMIT_EVENTS: Final = {
@@ -53,15 +44,16 @@ _COMMIT_EVENTS: Final = {
     "job_erased",
     *(event for _, event in APP_EVENTS.values()),
 }
-_WARNING_PHASES: Final = {"uncertain", "failed", "released", "late"}
+_WARNING_EVENTS: Final = {event for level, event in EFFECT_EVENTS.values() if level == "warning"}
 _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "handler")
 """Fields compared for every line that refers to a position."""
 _OPERATION_FIELDS: Final = ("stream", "sequence", "op_id", "actor")
 """Fields that the line of an operation must have, unless they are `None`."""
 _JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
-_RECORD_FIELDS: Final = (
+_RECORD_FIELDS: Final = {
     *_JOB_FIELDS,
     *_IDENTITY_FIELDS,
+    "position",
     "kind",
     "actor",
     "replica",
@@ -70,10 +62,12 @@ _RECORD_FIELDS: Final = (
     "error",
     "floor",
     "epoch",
-)
+}
 """Fields compared for the line that reports a record's commit. Other fields may have been added by the application."""
-_FIELD: Final = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|-?\d[\d.]*|True|False)""")
-_MESSAGE: Final = re.compile(rf"\b(\w+)(?= journal_id=')((?:{_FIELD.pattern})+)")
+_POSITION_LIMIT: Final = 2**63
+"""Neither the journal nor SQLite stores larger integers."""
+_PROGRESS_STEP: Final = 1_000
+"""Lines between updates of the progress bar, which cost about as much as reading a line."""
 _UNIT_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 
@@ -81,23 +75,27 @@ _GZIP_MAGIC: Final = b"\x1f\x8b"
 class Line(msgspec.Struct, frozen=True):
     """A parsed log line. `event` is empty if the line refers to a record but does not report its commit."""
 
+    position: int
     path: str
     number: int
     event: str
-    fields: dict[str, Any]
+    copies: list[Fields]
 
 
 class Discrepancy(msgspec.Struct, frozen=True):
-    """A difference between the logs and the journal. `path` and `line` are `None` for a missing line."""
+    """A difference between the logs and the journal.
 
-    position: int
+    `path` and `line` are `None` for a missing line, and `position` is `None` for a line that cannot be read.
+    """
+
+    position: int | None
     problem: str
     path: str | None = None
     line: int | None = None
 
     def __str__(self) -> str:
         where = "" if self.path is None else f"{self.path}:{self.line}: "
-        return f"{where}position {self.position}: {self.problem}"
+        return where + self.problem if self.position is None else f"{where}position {self.position}: {self.problem}"
 
 
 def _parse_time(text: str) -> datetime | float:
@@ -162,77 +160,113 @@ def logs(
             metavar="LOG",
             exists=True,
             dir_okay=False,
-            help="Log files from `logging` or in JSON Lines format, optionally gzipped.",
+            help="Log files from `logging` or structlog, in any order, optionally gzipped.",
         ),
     ],
+    complete: Annotated[
+        bool, typer.Option("--complete", help="Also exit with 1 unless the logs cover every record.")
+    ] = False,
     as_json: common.AsJson = False,
 ) -> None:
     """Check that your service's log files match the journal's records.
 
     Every log line must match its record. Every record between the first and the last line must have a log line. If the
-    logs have no info events, only warnings are required.
+    logs have no info events, only warnings are required. The command reports how many records the logs cover.
 
-    Exits with 1 if there are differences.
+    Exits with 1 if there are differences, or if a line of this journal cannot be read.
     """
-    with common.open_journal(path) as j:
-        with progress("reading logs", hidden=as_json):
-            read = list(_read_logs(files, j.journal_id))
-        lines = defaultdict(list)
-        for line in filter(None, read):
-            lines[line.fields["position"]].append(line)
-        if read and not lines:
-            common.fail(
-                "the logs have an unsupported format; write them with logging.basicConfig or structlog's JSONRenderer"
-            )
-        if not lines:
+    with (
+        common.open_journal(path) as j,
+        common.handle_errors(sqlite3.Error),
+        contextlib.closing(sqlite3.connect("")) as database,
+    ):
+        audit = LogAudit(j, database, as_json)
+        for file in files:
+            with progress("reading logs", file.stat().st_size or None, hidden=as_json) as on_progress:
+                audit.read(file, on_progress)
+        if not (audit.lines or audit.findings):
             common.fail(
                 f"the logs have no events for journal {j.journal_id}; "
                 "pass the logs of the service that uses it, written at level info or warning"
             )
-        found, first, last = False, min(lines), max(lines)
-        if not as_json and (first > 1 or last < j.head()):
-            common.warn(f"the logs cover only positions {first} to {last} of {j.head()}; the others are not checked")
-        with progress("comparing", len(lines), hidden=as_json) as on_progress:
-            for discrepancy in discrepancies(j, lines, on_progress):
-                found = True
-                common.print_item(discrepancy, str(discrepancy), as_json)
-    common.conclude(found, f"no differences found (lines checked: {sum(map(len, lines.values()))})", as_json)
-
-
-def discrepancies(
-    j: Journal, lines: Mapping[int, list[Line]], on_progress: Callable[[int], None]
-) -> Iterator[Discrepancy]:
-    """Yield the differences between the journal and `lines`, which are grouped by position."""
-    positions = sorted(lines)
-    head, first, last = j.head(), positions[0], positions[-1]
-    info_events = _COMMIT_EVENTS - {EVENTS[phase] for phase in _WARNING_PHASES}
-    has_info = any(
-        line.event in info_events and "error" not in line.fields for found in lines.values() for line in found
+        with progress("comparing", audit.lines, hidden=as_json) as on_progress:
+            audit.compare(on_progress)
+    coverage = f"the logs cover {audit.covered:,} of {common.format_count(audit.records, 'record')}"
+    common.print_report(
+        coverage, as_json, records=audit.records, covered=audit.covered, lines=audit.lines, findings=audit.findings
     )
-    for entry in j.log(after=max(0, min(first - 1, head))):
-        if entry.kind == "gap":
-            lost = [position for position in positions if entry.fields["first"] <= position < entry.position]
-            yield from _without_record(lines, lost, "it was lost in a restore")
-        if entry.position > last:
-            break
-        on_progress(bisect_right(positions, entry.position))
-        fields = entry.fields
-        expected = _event_of(entry)
-        matching = lines.get(entry.position, [])
-        for line in matching:
-            if problem := _compare(line, entry, expected):
-                yield Discrepancy(entry.position, problem, line.path, line.number)
-        is_warning = fields.get("phase") in _WARNING_PHASES or (fields.get("error") and not fields.get("is_due"))
-        if expected and (has_info or is_warning) and all(line.event != expected for line in matching):
-            yield Discrepancy(entry.position, f"missing log line {expected} for {_subject_of(entry)}")
-    outside = [position for position in positions if not 1 <= position <= head]
-    yield from _without_record(lines, outside, f"the journal ends at position {head}")
+    has_failed = audit.findings > 0 or (complete and audit.covered < audit.records)
+    common.conclude(has_failed, f"no differences found (lines checked: {audit.lines})", as_json)
 
 
-def _without_record(lines: Mapping[int, list[Line]], positions: list[int], reason: str) -> Iterator[Discrepancy]:
-    for position in positions:
-        for line in lines[position]:
-            yield Discrepancy(position, f"no such record; {reason}", line.path, line.number)
+class LogAudit:
+    """Prints and counts differences. It sorts the lines in a temporary database, so that its memory does not grow."""
+
+    def __init__(self, j: Journal, database: sqlite3.Connection, as_json: bool) -> None:
+        self.lines = self.records = self.covered = self.findings = 0
+        self._journal = j
+        self._initial_head = j.head()  # The lines of later records may be written after their file was read.
+        self._database = database
+        self._as_json = as_json
+        self._has_info = False
+        database.execute("CREATE TABLE lines (position, line)")
+
+    def read(self, path: Path, on_progress: Callable[[int], None]) -> None:
+        """Add the journal's lines from a file. Progress is in bytes."""
+        self.lines += self._database.executemany(
+            "INSERT INTO lines VALUES (?, ?)", self._rows(path, on_progress)
+        ).rowcount
+
+    def compare(self, on_progress: Callable[[int], None]) -> None:
+        """Compare the lines that were read with the journal. Progress is in lines."""
+        lines = self._sorted(on_progress)
+        line = first = next(lines, None)
+        for entry in self._journal.log():
+            if line is None and entry.position > self._initial_head:
+                break
+            is_inside = line and first and first.position <= entry.position
+            expected = _event_of(entry)
+            is_covered = False
+            while line and line.position <= entry.position:
+                if problem := _compare(line, entry, expected):
+                    self._report(Discrepancy(line.position, problem, line.path, line.number))
+                is_covered |= line.position == entry.position and line.event == expected
+                line = next(lines, None)
+            self.records += expected is not None or entry.kind == "corrupt"
+            self.covered += is_covered
+            if expected and is_inside and not is_covered and (self._has_info or _is_warning(expected, entry.fields)):
+                self._report(Discrepancy(entry.position, f"missing log line {expected} for {_subject_of(entry)}"))
+        problem = f"no such record; the journal ends at position {self._journal.head()}"
+        while line:
+            self._report(Discrepancy(line.position, problem, line.path, line.number))
+            line = next(lines, None)
+
+    def _rows(self, path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[int, bytes]]:
+        journal_id = self._journal.journal_id
+        for number, text in _read_file(path, on_progress):
+            try:
+                line = _parse_line(text, journal_id, str(path), number)
+            except (LookupError, ValueError, RecursionError):
+                problem = "cannot read this line of the journal; it is incomplete or has an unsupported format"
+                self._report(Discrepancy(None, problem, str(path), number))
+                continue
+            if line:
+                self._has_info = self._has_info or bool(line.event and not _is_warning(line.event, line.copies[0]))
+                yield line.position, marshal.dumps(msgspec.structs.astuple(line))
+
+    def _sorted(self, on_progress: Callable[[int], None]) -> Iterator[Line]:
+        for done, (line,) in enumerate(self._database.execute("SELECT line FROM lines ORDER BY position, rowid")):
+            if done % _PROGRESS_STEP == 0:
+                on_progress(done)
+            yield Line(*marshal.loads(line))  # noqa: S302 - written by `_rows`
+
+    def _report(self, discrepancy: Discrepancy) -> None:
+        self.findings += 1
+        common.print_item(discrepancy, str(discrepancy), self._as_json)
+
+
+def _is_warning(event: str, fields: Mapping[str, Any]) -> bool:
+    return event in _WARNING_EVENTS or bool(fields.get("error") and not fields.get("is_due"))
 
 
 def _event_of(entry: LogEntry) -> str | None:
@@ -249,70 +283,59 @@ def _subject_of(entry: LogEntry) -> str:
 
 
 def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
-    """Describe how a line differs from its record. Return an empty string if it matches or cannot be compared."""
+    """Describe how a line differs from the first record at or after its position, or return an empty string."""
+    if line.position < entry.fields.get("first", entry.position):
+        return "no such record"
+    if entry.kind == "gap" and line.position < entry.position:
+        return "no such record; it was lost in a restore"
     if entry.kind in ("pruned", "corrupt"):
         return ""
     if line.event and line.event != expected:
         return f"the log has {line.event}, but the journal has {expected}"
-    fields = {**entry.fields, "kind": entry.kind}
+    fields = {**entry.fields, "kind": entry.kind, "position": entry.position}
     if fields.get("erased"):
         fields = {name: value for name, value in fields.items() if value is not None}
     if fields.get("key") is not None:
         fields["key"] = key_text(fields["key"])
     if "through" in fields:
         fields["floor"] = fields["through"]
-    for name in _RECORD_FIELDS if line.event else _IDENTITY_FIELDS:
-        is_required = line.event == EVENTS["operation"] and name in _OPERATION_FIELDS
-        if name in fields and (is_required or name in line.fields) and line.fields.get(name) != fields[name]:
-            return f"the log has {name} {line.fields.get(name)!r}, but the journal has {fields[name]!r}"
+    compared = _RECORD_FIELDS if line.event else _IDENTITY_FIELDS
+    required = _OPERATION_FIELDS if line.event == EVENTS["operation"] else ()
+    for logged in line.copies:
+        for name, value in fields.items():
+            is_compared = name in required or (name in logged and name in compared)
+            if is_compared and logged.get(name) != value and not is_logged_as(value, logged.get(name)):
+                return f"the log has {name} {logged.get(name)!r}, but the journal has {value!r}"
     return ""
 
 
-def _read_logs(paths: list[Path], journal_id: str) -> Iterator[Line | None]:
-    for path in paths:
-        try:
-            yield from _read_log(path, journal_id)
-        except (OSError, EOFError, zlib.error) as error:
-            # Skipping the file would report all of its lines as missing.
-            common.fail(f"cannot read {path}: {error}; nothing was compared; pass an intact copy or omit the file")
-
-
-def _read_log(path: Path, journal_id: str) -> Iterator[Line | None]:
-    """Yield the journal's lines, or `None` for a line that contains its ID in an unsupported format."""
-    with path.open("rb") as file:
-        # Peek, because a pipe cannot be rewound.
-        is_gzip = file.peek(len(_GZIP_MAGIC)).startswith(_GZIP_MAGIC)
-        for number, text in enumerate(gzip.GzipFile(fileobj=file) if is_gzip else file, 1):
-            if journal_id.encode() not in text:
-                continue
-            fields = _parse_line(text)
-            event, position = fields.get("event"), fields.get("position")
-            if fields.get("journal_id") != journal_id or not isinstance(event, str):
-                yield None
-            elif type(position) is int:
-                event = event.partition(" ")[0]
-                # A failed reconcile writes no record. Its line has the intent's position and no attempt.
-                reconcile_failed = event == EVENTS["released"] and "attempt" not in fields
-                reports_commit = event in _COMMIT_EVENTS and not reconcile_failed
-                yield Line(str(path), number, event if reports_commit else "", fields)
-
-
-def _parse_line(text: bytes) -> dict[str, Any]:
-    """Parse a line. Return an empty dict if its format is unsupported."""
+def _read_file(path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[int, str]]:
     try:
-        fields = msgspec.json.decode(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return _parse_message(text.decode(errors="replace"))
-    if not isinstance(fields, dict):
-        return {}
-    has_fields = "journal_id" in fields and "event" in fields
-    return fields if has_fields else _parse_message("\n".join(map(str, fields.values())))
+        with path.open("rb") as file:
+            # Peek, because a pipe cannot be rewound.
+            is_gzip = file.peek(len(_GZIP_MAGIC)).startswith(_GZIP_MAGIC)
+            for number, text in enumerate(gzip.GzipFile(fileobj=file) if is_gzip else file, 1):
+                if number % _PROGRESS_STEP == 0 and file.seekable():
+                    on_progress(file.tell())
+                yield number, text.decode(errors="replace")
+    except (OSError, EOFError, zlib.error) as error:
+        # Skipping the file would report all of its lines as missing.
+        common.fail(f"cannot read {path}: {error}; nothing was compared; pass an intact copy or omit the file")
 
 
-def _parse_message(text: str) -> dict[str, Any]:
-    if not (found := _MESSAGE.search(text)):
-        return {}
-    try:
-        return {"event": found[1]} | {name: ast.literal_eval(value) for name, value in _FIELD.findall(found[2])}
-    except (SyntaxError, ValueError):
-        return {}
+def _parse_line(text: str, journal_id: str, path: str, number: int) -> Line | None:
+    """Return a line if it refers to a record of the journal. Raise `LookupError` or `ValueError` if it is unreadable."""
+    if journal_id not in text or "journal_id" not in text:
+        return None
+    copies = find_line(text)
+    fields = copies[0]
+    event = fields["event"]
+    # A failed reconcile writes no record. Its line has the intent's position and no attempt.
+    reconcile_failed = event == EVENTS["released"] and "attempt" not in fields
+    reports_commit = event in _COMMIT_EVENTS and not reconcile_failed
+    if fields["journal_id"] != journal_id or not (reports_commit or "position" in fields):
+        return None
+    position = int(str(fields["position"]))
+    if abs(position) >= _POSITION_LIMIT:
+        raise ValueError(position)
+    return Line(position, path, number, event if reports_commit else "", copies)

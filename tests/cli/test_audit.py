@@ -16,7 +16,7 @@ import structlog
 import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal.cli.audit import EVENTS
-from tests.support.cli import LogFile, fill, json_logger, log_line, not_found, run, run_json
+from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
 from tests.support.mailer import BY, Mailer
 
 
@@ -69,7 +69,7 @@ def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, la
     with journal.open(backup, logger=json_logger(log)) as j:
         j.append_all("s", [("new", 1)] * later_events)
 
-    (found,) = run_json("audit", "logs", backup, log)
+    (found,) = audit_findings(backup, log)
 
     assert (found["position"], found["problem"]) == (2, "no such record; it was lost in a restore")
 
@@ -83,7 +83,10 @@ def test_rotated_and_mixed_logs_match(logged: tuple[Path, Path]) -> None:
 
     result = run("audit", "logs", path, log, f"{log}.1.gz")
 
-    assert (result.exit_code, result.stdout) == (0, f"no differences found (lines checked: {len(lines)})\n")
+    assert (result.exit_code, result.stdout) == (
+        0,
+        f"the logs cover 10 of 10 records\nno differences found (lines checked: {len(lines)})\n",
+    )
 
 
 def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
@@ -111,7 +114,7 @@ def test_missing_wrong_and_extra_lines_are_reported(logged: tuple[Path, Path]) -
     lines.append(lines[-1].replace('"position": 10', '"position": 99'))
     log.write_text("".join(lines[:lost] + lines[lost + 1 :]))
 
-    found = run_json("audit", "logs", path, log)
+    found = audit_findings(path, log)
 
     assert [(discrepancy["position"], discrepancy["line"]) for discrepancy in found] == [
         (3, None),
@@ -152,7 +155,7 @@ def test_resolve_reports_a_log_write_failure(path: Path) -> None:
         ("%(asctime)s %(message)s", ""),
         ('{"message": "%(message)s"}', ""),
         ('{"event": "%(message)s"}', ""),
-        ("%(journal_id)s", "JSONRenderer"),
+        ("pid=%(process)d:%(message)s", ""),
         ("%(name)s", "at level info"),
     ],
 )
@@ -167,7 +170,7 @@ def test_log_format_is_read_or_explained(tmp_path: Path, form: str, message: str
     result = run("audit", "logs", tmp_path / "journal", tmp_path / "log")
 
     assert (result.exit_code, result.stdout) == (
-        (2, "") if message else (0, "no differences found (lines checked: 1)\n")
+        (2, "") if message else (0, "the logs cover 1 of 1 record\nno differences found (lines checked: 1)\n")
     )
     assert message in result.stderr
 
@@ -210,7 +213,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
         for index, line in enumerate(lines)
         if line["event"] in EVENTS.values() and not failed_reconcile.items() <= line.items()
     }
-    not_written = {"effect_reported_late", "tombstones_recorded"}
+    not_written = {"effect_reported_late", "stream_made_private", "tombstones_recorded"}
     assert {line["event"] for line in record_lines.values()} == set(EVENTS.values()) - not_written
     assert run("audit", "logs", path, log).exit_code == 0
 
@@ -240,9 +243,7 @@ def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
 
     for removed in lines[1:-1]:
         log.write_text("".join(line for line in lines if line != removed))
-        assert [found["position"] for found in run_json("audit", "logs", path, log)] == [
-            json.loads(removed)["position"]
-        ]
+        assert [found["position"] for found in audit_findings(path, log)] == [json.loads(removed)["position"]]
 
 
 @pytest.fixture
@@ -269,22 +270,33 @@ def test_edited_line_of_an_operation_is_reported(orders: tuple[Path, Path], edit
     first, second, third = log.read_text().splitlines(keepends=True)
     log.write_text(first + edit(second) + third)
 
-    assert [(found["position"], found["problem"]) for found in run_json("audit", "logs", path, log)] == [(2, problem)]
+    assert [(found["position"], found["problem"]) for found in audit_findings(path, log)] == [(2, problem)]
 
 
-def test_log_without_its_first_line_is_reported_as_partial(orders: tuple[Path, Path]) -> None:
+@pytest.mark.parametrize("kept", [0, 2])
+def test_partial_log_reports_its_coverage_and_is_not_complete(orders: tuple[Path, Path], kept: int) -> None:
     path, log = orders
-    assert run("audit", "logs", path, log).stderr == ""
-    log.write_text(log.read_text().partition("\n")[2])
+    assert run("audit", "logs", path, log, "--complete").exit_code == 0
+    log.write_text(log.read_text().splitlines(keepends=True)[kept] * 3)
 
-    assert "cover only positions 2 to 3 of 3" in run("audit", "logs", path, log).stderr
+    assert run_json("audit", "logs", path, log) == [{"records": 3, "covered": 1, "lines": 3, "findings": 0}]
+    assert run("audit", "logs", path, log).exit_code == 0
+    assert run("audit", "logs", path, log, "--complete").exit_code == 1
+
+
+@pytest.mark.parametrize("new", ['"position', '"other": 3', '"position": []', f'"position": {2**63}'])
+def test_unreadable_line_is_reported(orders: tuple[Path, Path], new: str) -> None:
+    path, log = orders
+    log.write_text(log.read_text().replace('"position": 3', new))
+
+    assert [(found["position"], found["line"]) for found in audit_findings(path, log)] == [(None, 3)]
 
 
 @pytest.mark.parametrize("depth", [500, 990, 3_000])
 def test_deeply_nested_line_is_ignored(path: Path, tmp_path: Path, depth: int) -> None:
     (tmp_path / "log").write_text('{"a":' + "[" * depth + "]" * depth + "}\n" + log_line(path, 3))
 
-    assert run("audit", "logs", path, tmp_path / "log").stdout == "no differences found (lines checked: 1)\n"
+    assert run("audit", "logs", path, tmp_path / "log").stdout.endswith("no differences found (lines checked: 1)\n")
 
 
 @pytest.mark.parametrize("fault", ["truncated", "corrupt", "header only"])
@@ -309,7 +321,7 @@ def test_unreadable_log_is_an_error(path: Path, tmp_path: Path, fault: str) -> N
 def test_position_outside_the_journal_is_reported(path: Path, tmp_path: Path) -> None:
     (tmp_path / "log").write_text("".join(log_line(path, position) for position in (-7, 0, 3, 99)))
 
-    found = run_json("audit", "logs", path, tmp_path / "log")
+    found = audit_findings(path, tmp_path / "log")
 
     assert [discrepancy["position"] for discrepancy in found if discrepancy["line"]] == [-7, 0, 99]
 
@@ -320,6 +332,6 @@ def test_warning_level_log_needs_no_info_events(path: Path, tmp_path: Path) -> N
     uncertain = {"event": "effect_uncertain", "journal_id": head["journal_id"], "position": 9, "attempt": 1}
     (tmp_path / "log").write_text(f"{json.dumps(line)}\n{json.dumps(uncertain)}\n")
 
-    found = run_json("audit", "logs", path, tmp_path / "log")
+    found = audit_findings(path, tmp_path / "log")
 
     assert [(discrepancy["position"], discrepancy["line"]) for discrepancy in found] == [(8, None)]

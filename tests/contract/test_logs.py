@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 import pytest
+import structlog
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal
@@ -382,6 +383,13 @@ def test_uninstantiated_logger_class_is_rejected(open_journal: Callable[..., Jou
         open_journal(logger=RecordingLogger)
 
 
+class AsyncLogger:
+    async def debug(self, event: str, **fields: object) -> None:
+        pass
+
+    info = warning = error = debug
+
+
 class StaticLogger:
     @staticmethod
     def debug(event: str, **fields: object) -> None:
@@ -394,8 +402,8 @@ def test_logger_class_with_static_methods_is_accepted(open_journal: Callable[...
     open_journal(logger=StaticLogger).close()
 
 
-@pytest.mark.parametrize("logger", [5, object(), print])
-def test_logger_without_level_methods_is_rejected(open_journal: Callable[..., Journal], logger: Any) -> None:
+@pytest.mark.parametrize("logger", [5, object(), print, logging, structlog.PrintLogger(), AsyncLogger()])
+def test_logger_that_cannot_receive_events_is_rejected(open_journal: Callable[..., Journal], logger: Any) -> None:
     with pytest.raises(TypeError, match="logger"):
         open_journal(logger=logger)
     open_journal().close()

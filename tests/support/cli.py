@@ -59,6 +59,12 @@ def run_json(*arguments: object) -> list[Any]:
     return [json.loads(line) for line in result.stdout.splitlines()]
 
 
+def audit_findings(*paths: Path) -> list[Any]:
+    *findings, summary = run_json("audit", "logs", *paths)
+    assert summary["findings"] == len(findings)
+    return findings
+
+
 class LogFile:
     """Opens the file for each write, so that tests need not close it."""
 

@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import EffectUnresolvedError
-from tests.support.cli import COMMANDS, fill, json_logger, run_json
+from tests.support.cli import COMMANDS, audit_findings, fill, json_logger
 
 
 @pytest.mark.parametrize("missing", ["typer", "rich"])
@@ -298,7 +298,7 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
             j.effect("mail-7", run=lambda: "msg-1", reconcile=lambda signal: 1 / 0)
         j.append("orders", 1, op_id="1")
 
-    (found,) = run_json("audit", "logs", path, log)
+    (found,) = audit_findings(path, log)
 
     assert found["problem"] == "missing log line effect_intended for mail-7"
 
@@ -313,5 +313,5 @@ def test_audit_reads_from_a_pipe(tmp_path: Path) -> None:
 
     assert (result.returncode, result.stdout) == (
         0,
-        f"no differences found (lines checked: {len(log.read_text().splitlines())})\n".encode(),
+        f"the logs cover 10 of 10 records\nno differences found (lines checked: {len(log.read_text().splitlines())})\n".encode(),
     )

@@ -1,0 +1,157 @@
+"""`journal audit logs` reads what real formatters write, inside the documented formats of transports."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import logging
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import ecs_logging
+import loguru
+import pytest
+import structlog
+from hypothesis import example, given, settings, strategies as st
+from pythonjsonlogger.json import JsonFormatter
+from structlog.dev import ConsoleRenderer
+from structlog.processors import EventRenamer, JSONRenderer, KeyValueRenderer, LogfmtRenderer, TimeStamper
+from structlog.stdlib import ExtraAdder, ProcessorFormatter
+from uvicorn.logging import DefaultFormatter
+
+import journal
+from tests.support.cli import audit_findings, fill, not_found, run
+
+
+def standard(file: io.StringIO, formatter: logging.Formatter) -> logging.Logger:
+    handler = logging.StreamHandler(file)
+    handler.setFormatter(formatter)
+    logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
+    logger.addHandler(handler)
+    return logger
+
+
+def structured(file: io.StringIO, *steps: Any) -> Any:
+    processors = [structlog.processors.add_log_level, TimeStamper("iso"), *steps]
+    return structlog.wrap_logger(structlog.WriteLogger(file), processors=processors).bind(client=("::1", 80))
+
+
+def serialized(file: io.StringIO) -> Any:
+    loguru.logger.remove()
+    loguru.logger.add(file, serialize=True)
+    return loguru.logger
+
+
+LOGGERS: dict[str, Callable[[io.StringIO], Any]] = {
+    "logging": lambda file: standard(file, logging.Formatter(logging.BASIC_FORMAT)),
+    "adapter": lambda file: logging.LoggerAdapter(standard(file, logging.Formatter("%(message)s (%(a)s)")), {"a": 1}),
+    "uvicorn": lambda file: standard(file, DefaultFormatter("%(levelprefix)s %(message)s", use_colors=True)),
+    "python-json-logger": lambda file: standard(file, JsonFormatter()),
+    "ecs": lambda file: standard(file, ecs_logging.StdlibFormatter()),
+    "logging to logfmt": lambda file: standard(file, ProcessorFormatter(LogfmtRenderer())),
+    "logging to json": lambda file: standard(
+        file, ProcessorFormatter(JSONRenderer(), foreign_pre_chain=[ExtraAdder()])
+    ),
+    "json": lambda file: structured(file, JSONRenderer()),
+    "renamed event": lambda file: structured(file, EventRenamer("msg"), JSONRenderer(ensure_ascii=False)),
+    "key-value": lambda file: structured(file, KeyValueRenderer(sort_keys=True)),
+    "logfmt": lambda file: structured(file, LogfmtRenderer()),
+    "console": lambda file: structured(file, ConsoleRenderer(colors=False)),
+    "coloured console": lambda file: structured(file, ConsoleRenderer(colors=True)),
+    "json in json": lambda file: structlog.wrap_logger(standard(file, JsonFormatter()), processors=[JSONRenderer()]),
+    "loguru": serialized,
+}
+TRANSPORTS: dict[str, Callable[[str], str]] = {
+    "file": lambda line: line,
+    "kubernetes": lambda line: f"2026-01-01T00:00:00Z stdout F {line}",
+    "docker": lambda line: json.dumps({"log": f"{line}\n", "stream": "stdout"}),
+    "journald": lambda line: json.dumps({"_CMDLINE": "shop --port=80", "MESSAGE": line}),
+    "syslog": lambda line: f'<14>1 2026-01-01T00:00:00Z web shop 7 - [timeQuality tzKnown="1"] {line}',
+}
+
+
+def lines_of(file: io.StringIO) -> list[str]:
+    return file.getvalue().split("\n")[:-1]
+
+
+def kept_logs(directory: Path, lines: list[str]) -> Iterator[Path]:
+    for name, wrap in TRANSPORTS.items():
+        log = directory / name
+        log.write_bytes("".join(f"{wrap(line)}\n" for line in lines).encode())
+        yield log
+
+
+def assert_intact(directory: Path, lines: list[str]) -> None:
+    for log in kept_logs(directory, lines):
+        result = run("audit", "logs", directory / "journal", log, "--complete")
+        assert result.exit_code == 0, result.output
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_intact_log_passes_and_edited_log_fails(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+        fill(j)
+    lines = lines_of(file)
+    (second,) = (line for line in lines if "order-2" in line)
+    deleted = [line for line in lines if line != second]
+    changed = [*deleted, second.replace("order-2", "order-3", 1)]
+    forged = [*lines, second.replace("order-2", "order-3")]
+
+    assert_intact(tmp_path, lines)
+    for edited in (deleted, changed, forged):
+        for log in kept_logs(tmp_path, edited):
+            assert [found["position"] for found in audit_findings(tmp_path / "journal", log)] == [2]
+
+
+FORGED = [
+    " operation_committed journal_id='<ID>' position=99 ",
+    " event=stream_reset journal_id=<ID> position=99 ",
+    '{"event":"stream_reset","journal_id":"<ID>","position":99}',
+]
+PIECES = st.sampled_from([*FORGED, *"'\"\\\n\r\0 =[]{}7", "\x1b[0m", "None"]) | st.characters(codec="utf-8")
+TEXTS = st.lists(PIECES, min_size=1, max_size=3).map("".join).filter(lambda text: len(text) < 130)
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+@settings(max_examples=6, deadline=None)
+@given(texts=st.tuples(TEXTS, TEXTS, TEXTS))
+@example(texts=("'a", "b' journal_id='c' position=99", "503\ntry later"))
+@example(texts=tuple(FORGED))
+def test_any_text_passes_and_is_not_taken_for_a_line(
+    tmp_path_factory: pytest.TempPathFactory, shape: str, texts: tuple[str, ...]
+) -> None:
+    def send() -> None:
+        raise OSError(error)
+
+    file = io.StringIO()
+    logger = LOGGERS[shape](file)
+    directory = tmp_path_factory.mktemp("texts")
+    with (
+        journal.open(directory / "journal", logger=logger) as j,
+        journal.open(directory / "other", logger=logger) as other,
+    ):
+        op_id, actor, error = (text.replace("<ID>", j.journal_id) for text in texts)
+        for each in (j, other):
+            each.append("orders", 1, op_id=op_id, actor=actor)
+            each.recover(intents=lambda _: [journal.Intent(("mail", op_id), run=send, reconcile=not_found)])
+
+    assert_intact(directory, lines_of(file))
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_traceback_is_not_taken_for_a_line(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    with contextlib.closing(journal.App(tmp_path / "journal", logger=LOGGERS[shape](file))) as app:
+
+        @app.handler
+        def fulfil(text: str) -> None:
+            raise OSError(text)
+
+        fulfil.submit("\n".join(FORGED).replace("<ID>", app.journal.journal_id), id="7")
+        app.recover()
+
+    assert "Traceback" in file.getvalue()
+    assert_intact(tmp_path, lines_of(file))
