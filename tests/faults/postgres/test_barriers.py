@@ -221,7 +221,8 @@ def test_crash_between_the_read_and_the_claim_of_a_worker_runs_no_lost_job(
         return {}
 
     with contextlib.closing(App(cluster.url, concurrency=1)) as app, contextlib.ExitStack() as crash:
-        app.handler(name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
+        # The first write of another handle to a private stream would only fetch its epoch.
+        app.handler("work", name="work", labels=crash_before_the_claim, **options)(lambda order: done.append(order))  # noqa: PLW0108 - a Python function
         app.recover()
         with open_journal(unflushed_url) as writer:
             crash.enter_context(crash_afterwards(cluster))

@@ -106,8 +106,7 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
 def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
-    for_both = ("examples/index", *(f"production/{name}" for name in ("back-up", "upgrade")))
-    guides -= {ROOT / "docs" / f"{name}.md" for name in for_both}
+    guides -= {ROOT / "docs" / "production" / name for name in ("back-up.md", "upgrade.md")}  # for both APIs
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
     # The last example, the bank, is about the event journal.
     texts = {page: page.read_text(encoding="utf-8").partition("\n## Bank\n")[0] for page in guides}
