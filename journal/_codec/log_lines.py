@@ -23,11 +23,11 @@ _DOUBLE_QUOTED: Final = _SINGLE_QUOTED.replace("'", '"')
 _COLLECTION: Final = r"[(\[{][^=]*[)\]}](?= \w+=)"
 _UNQUOTED: Final = r"""[^ \n"]*+(?!(?<=[a-z]) journal_id=')"""
 """Does not match the event name after a prefix such as `pid=7:`."""
-_VALUE: Final = rf'(?!{{")(?:{_SINGLE_QUOTED}|{_DOUBLE_QUOTED}|{_COLLECTION}|{_UNQUOTED})'
+_VALUE: Final = rf'(?!{{")(?:{_SINGLE_QUOTED}|{_DOUBLE_QUOTED}(?![^\s\]])|{_COLLECTION}|{_UNQUOTED})'
 _PAIR: Final = re.compile(rf"({_NAME})=({_VALUE}) *")
 _LOGFMT_PAIR: Final = re.compile(rf"({_NAME})=({_DOUBLE_QUOTED}|[^ ]*)")
 _EVENT_AND_LOGGER: Final = r"(?P<event>[a-z]++_\w++) ++(?:\[[\w. -]++\] ++)?"
-_GROUP: Final = re.compile(rf'{{ *"|\b(?:{_EVENT_AND_LOGGER})?(?P<pairs>(?:{_NAME}={_VALUE} *)+)')
+_GROUP: Final = re.compile(rf'{{ *"|\b(?:{_EVENT_AND_LOGGER})?(?<![\w.-])(?P<pairs>(?:{_NAME}={_VALUE} *)+)')
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 _JSON: Final = json.JSONDecoder()
 

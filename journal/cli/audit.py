@@ -47,8 +47,8 @@ _COMMIT_EVENTS: Final = {
 _WARNING_EVENTS: Final = {event for level, event in EFFECT_EVENTS.values() if level == "warning"}
 _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "handler")
 """Fields compared for every line that refers to a position."""
-_OPERATION_FIELDS: Final = ("stream", "sequence", "op_id", "actor")
-"""Fields that the line of an operation must have, unless they are `None`."""
+_REQUIRED_FIELDS: Final = (*_IDENTITY_FIELDS, "actor")
+"""Fields that the line of a commit must have, if its record has a value for them."""
 _JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
 _RECORD_FIELDS: Final = {
     *_JOB_FIELDS,
@@ -173,7 +173,7 @@ def logs(
     Every log line must match its record. Every record between the first and the last line must have a log line. If the
     logs have no info events, only warnings are required. The command reports how many records the logs cover.
 
-    Exits with 1 if there are differences, or if a line of this journal cannot be read.
+    Exits with 1 if there are differences, if a line of this journal cannot be read, or if no record is covered.
     """
     with (
         common.open_journal(path) as j,
@@ -195,7 +195,7 @@ def logs(
     common.print_report(
         coverage, as_json, records=audit.records, covered=audit.covered, lines=audit.lines, findings=audit.findings
     )
-    has_failed = audit.findings > 0 or (complete and audit.covered < audit.records)
+    has_failed = audit.findings > 0 or audit.covered == 0 or (complete and audit.covered < audit.records)
     common.conclude(has_failed, f"no differences found (lines checked: {audit.lines})", as_json)
 
 
@@ -300,7 +300,7 @@ def _compare(line: Line, entry: LogEntry, expected: str | None) -> str:
     if "through" in fields:
         fields["floor"] = fields["through"]
     compared = _RECORD_FIELDS if line.event else _IDENTITY_FIELDS
-    required = _OPERATION_FIELDS if line.event == EVENTS["operation"] else ()
+    required = _REQUIRED_FIELDS if line.event else ()
     for logged in line.copies:
         for name, value in fields.items():
             is_compared = name in required or (name in logged and name in compared)
@@ -327,6 +327,8 @@ def _parse_line(text: str, journal_id: str, path: str, number: int) -> Line | No
     """Return a line if it refers to a record of the journal. Raise `LookupError` or `ValueError` if it is unreadable."""
     if journal_id not in text or "journal_id" not in text:
         return None
+    if "position" not in text and not any(event in text for event in _COMMIT_EVENTS):
+        return None  # It is about no record. The application may have logged the ID itself.
     copies = find_line(text)
     fields = copies[0]
     event = fields["event"]

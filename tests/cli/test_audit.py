@@ -296,7 +296,7 @@ def test_unreadable_line_is_reported(orders: tuple[Path, Path], new: str) -> Non
 def test_deeply_nested_line_is_ignored(path: Path, tmp_path: Path, depth: int) -> None:
     (tmp_path / "log").write_text('{"a":' + "[" * depth + "]" * depth + "}\n" + log_line(path, 3))
 
-    assert run("audit", "logs", path, tmp_path / "log").stdout.endswith("no differences found (lines checked: 1)\n")
+    assert run("audit", "logs", path, tmp_path / "log").stdout == "the logs cover 0 of 10 records\n"
 
 
 @pytest.mark.parametrize("fault", ["truncated", "corrupt", "header only"])
@@ -330,8 +330,27 @@ def test_warning_level_log_needs_no_info_events(path: Path, tmp_path: Path) -> N
     (head,) = run_json("store", "stats", path)[:1]
     line = {"event": "effect_unresolved", "journal_id": head["journal_id"], "position": 6, "attempt": 1}
     uncertain = {"event": "effect_uncertain", "journal_id": head["journal_id"], "position": 9, "attempt": 1}
+    line["key"], uncertain["key"] = "charge", '["mail",1]'
     (tmp_path / "log").write_text(f"{json.dumps(line)}\n{json.dumps(uncertain)}\n")
 
     found = audit_findings(path, tmp_path / "log")
 
     assert [(discrepancy["position"], discrepancy["line"]) for discrepancy in found] == [(8, None)]
+
+
+def test_quoted_message_passes_unless_it_is_cut_or_covers_nothing(tmp_path: Path) -> None:
+    path, log = tmp_path / "journal", tmp_path / "log"
+    handler = logging.StreamHandler(LogFile(log))
+    handler.setFormatter(logging.Formatter('level=%(levelname)s msg="%(message)s"'))
+    logger = logging.Logger("journal-in-quotes")  # noqa: LOG001 - not shared with other tests
+    logger.addHandler(handler)
+    with journal.open(path, logger=logger) as j:
+        logger.info("started journal_id=%s", j.journal_id)
+        j.effect(j.append("orders", 1, op_id="1").effect_key("mail"), run=lambda: "sent")
+    assert run("audit", "logs", path, log, "--complete").exit_code == 0
+
+    log.write_text("\n".join(line.partition(" key=")[0] for line in log.read_text().splitlines()))
+    assert [found["position"] for found in audit_findings(path, log)] == [2, 3]
+
+    log.write_text(f"order_seen journal_id={j.journal_id!r} position=1")
+    assert run("audit", "logs", path, log).exit_code == 1
