@@ -247,7 +247,7 @@ class LogAudit:
             try:
                 line = _parse_line(text, journal_id, str(path), number)
             except (LookupError, ValueError, RecursionError):
-                problem = "cannot read this line of the journal; it is incomplete or has an unsupported format"
+                problem = "cannot read this log line; it is incomplete or has an unsupported format"
                 self._report(Discrepancy(None, problem, str(path), number))
                 continue
             if line:

@@ -33,7 +33,7 @@ _ADVICE: Final = {
     "conflict": "The key was used for a different call. Restore that call in intents; a new key runs the effect again.",
     "orphaned": "Make intents return this key again, or check the provider and resolve the effect.",
     "skipped": "The consumer waits for as long as its on_unresolved option answers 'skip'.",
-    "resolved": "The effect was resolved. The consumer continues when it next runs.",
+    "resolved": "The effect was resolved. The consumer continues at its next retry or start.",
     "corrupt": "Run `journal store verify`, and restore a backup if the log is corrupt.",
     "unusable": "Delete the cursor, or move it with save_cursor(). That skips the effects of every event that it passes.",
     "distant": "The cursor is too far behind to find its next event. Run its consumer, or call delete_cursor().",
