@@ -722,13 +722,13 @@ def test_new_call_was_mistaken_for_a_recorded_one(service: Service, remedy: str)
     service.wake()
     service.retry(accept_changes=True)
     fast_forward(service.app, service.clock)
-    service.advises("diverged", "restore the code, or retry with accept_changes='as-new' to run it again")
+    service.advises("diverged", "restore the code, or retry with accept_changes='as-new' to undo")
     if remedy == "restore":
         release("ann")
         service.completes("ann")
     else:
         service.retry(accept_changes="as-new")
-        service.completes("ann", "ann")
+        service.completes("ann", "bob")
 
 
 @pytest.mark.parametrize("remedy", ["restore", "accept"])

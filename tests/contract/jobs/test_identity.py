@@ -318,7 +318,27 @@ def test_mistaking_an_inserted_call_for_a_recorded_one_repeats_nothing_unasked(s
 
     job.retry(accept_changes="as-new")
     site.run()
-    assert (status(job), site.done) == (COMPLETED, ["ann Hello", "finance done"])
+    assert (status(job), site.done) == (COMPLETED, ["ann Welcome", "finance done"])
+
+
+@pytest.mark.parametrize("kind", ["effect", "step"])
+def test_as_new_undoes_a_mistake_that_has_shifted_every_recorded_call(site: Site, kind: str) -> None:
+    job = reworded(site, "eve Hello", "ann Hello", "bob Hello", kind=kind)
+    job.retry(accept_changes=True)
+    site.run()
+    job.retry(accept_changes="as-new")
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["eve Hello", "finance done"])
+
+
+def test_undoing_a_mistake_keeps_an_earlier_accepted_change(site: Site) -> None:
+    job = reworded(site, "ann Howdy", "eve Hello", "bob Hello")
+    for answer in (True, True, "as-new"):
+        assert job.retry(accept_changes=answer)
+        site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["eve Hello", "finance done"])
 
 
 def test_recorded_calls_may_change_their_order(site: Site) -> None:

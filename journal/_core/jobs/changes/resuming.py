@@ -42,7 +42,21 @@ def _acceptance(row: Row[JobRecord], accept_changes: AcceptChanges) -> dict[str,
         same = [(divergence.new_name, parameter, row.position) for parameter in divergence.changed]
         return {"accepted_changes": (*job.accepted_changes, *same)}
     new = (divergence.new_name, AS_NEW, row.position)
-    return {"accepted_changes": (*job.accepted_changes, new), "path_accepted_at": row.position}
+    kept = list(job.accepted_changes)
+    if repeats_call(divergence.new_key, recorded_key=divergence.missing_key):
+        # Undo the last acceptance, which has given its record to another call.
+        positions = [
+            position for name, parameter, position in kept if name == divergence.new_name and parameter != AS_NEW
+        ]
+        kept = [(name, parameter, position) for name, parameter, position in kept if position not in positions[-1:]]
+    return {"accepted_changes": (*kept, new), "path_accepted_at": row.position}
+
+
+def repeats_call(key: bytes, *, recorded_key: bytes) -> bool:
+    """Return whether a call has the key of a recorded one, except for a higher number among equal calls."""
+    recorded = decode_key(recorded_key)
+    new = decode_key(key)
+    return new[:-1] == recorded[:-1] and int(new[-1]) > int(recorded[-1])
 
 
 def newest_first(calls: Iterable[Row[CallRecord]]) -> list[Row[CallRecord]]:

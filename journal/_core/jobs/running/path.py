@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from journal import errors
 from journal._codec.keys import decode_key
+from journal._core.jobs.changes.resuming import repeats_call
 from journal._core.jobs.model.declarations import POLL_SECONDS, CallSpec
 from journal._core.jobs.model.states import supersede
 from journal._core.jobs.running.branches import QUIET_SECONDS, CallId, Missing, OpenCall, call_id, first_position
@@ -135,10 +136,15 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
 def _check_not_lent(execution: Execution, call: CallRecord, identity: Identity) -> None:
     """Park the job if it would repeat a recorded call, because an operator has mistaken a new call for that one."""
     lent = execution.matcher.lent.get((identity.name, identity.digest))
-    if lent is not None and AS_NEW not in execution.matcher.accepted(lent):
+    if lent is None:
+        return
+    accepted = set(execution.matcher.accepted(lent))
+    can_undo = bool(accepted - {AS_NEW}) and repeats_call(call.key, recorded_key=lent.key)
+    if can_undo or AS_NEW not in accepted:
         error = RuntimeError(
             f"the replay calls {call.kind} {call.name!r} with the arguments of a recorded call, which accept_changes "
-            "has assigned to an earlier call; restore the code, or retry with accept_changes='as-new' to run it again"
+            "has assigned to an earlier call; restore the code, or retry with accept_changes='as-new' to undo the "
+            "last accept_changes=True for this function and run every call that it has skipped, even a reworded one"
         )
         raise _stop(execution, error, Missing(lent, is_certain=True), call, changed=())
 
