@@ -711,6 +711,36 @@ def test_replay_passes_another_argument(service: Service, remedy: Any, advice: s
     service.completes(*sent)
 
 
+def test_replay_of_a_partial_loop_has_another_order(service: Service) -> None:
+    app, sent = service.release(), []
+    users = ["ann", "bob", "eve"]
+
+    @app.effect
+    def invite(user: str) -> None:
+        sent.append(user)
+
+    @app.handler
+    def work(_: int) -> None:
+        for user in users:
+            invite(user)
+            if user == "bob":
+                app.wait_for("go")
+
+    job = work.submit(0, id="1")
+    app.recover()
+    users.reverse()  # A restart can do this to a set.
+    job.deliver("go")
+    app.recover()
+    error = str(job.info().error)
+    assert "sorted()" in error
+    assert "'as-new' to run it too, which is right if the calls come in another order" in error
+    assert "match=" not in error
+
+    job.retry(accept_changes="as-new")
+    app.recover()
+    assert (job.info().status, sent) == ("completed", ["ann", "bob", "eve"])
+
+
 @pytest.mark.parametrize("remedy", ["restore", "as-new"])
 def test_new_call_was_mistaken_for_a_recorded_one(service: Service, remedy: str) -> None:
     def release(*providers: str) -> None:

@@ -117,13 +117,21 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
         unchanged = [name for name in (*identity.values, *identity.digests) if name not in changed]
         problem = (
             f"with another value for the {_describe_arguments(changed)} than a recorded call; "
-            "values that can vary belong in a step; to resume this job, restore the value, "
-            f"or only if it is the same call reworded, declare it with match={unchanged!r}; "
-            "match= would skip another call, which needs app.patched() or a choice that a step has recorded; "
-            "or retry the job with accept_changes=True if it is the same call, or with 'as-new' to run it too"
+            "values that can vary belong in a step, and a loop over a set needs sorted(); "
+            "to resume this job, restore the value, or retry with 'as-new' to run it too, which is right if the calls "
+            "come in another order, but repeats a reworded call; "
+            "or retry with accept_changes=True if it is the same call, which skips it"
         )
+        if unchanged:  # An empty `match` would tell the calls apart only by their order.
+            problem += (
+                f"; or only if it is the same call reworded, declare it with match={unchanged!r}; "
+                "match= would skip another call, which needs app.patched() or a choice that a step has recorded"
+            )
     else:
-        problem = "before an equal call that was recorded; restore the code, or retry the job with accept_changes=True"
+        problem = (
+            "before an equal call that was recorded; restore the code, "
+            "or retry the job with accept_changes=True to run it too"
+        )
     if not call.is_main:
         problem += (
             "; but if concurrent branches make equal calls, such as new_id(), they may have swapped them: "
@@ -199,10 +207,14 @@ def diverge(execution: Execution, action: str, missing: Missing, call: CallRecor
     else:
         problem = (
             f"has not reached {describe_call(missing.call)}, which may have happened; "
-            "such a decision belongs in a step; to resume this job, restore the code or data that led there, "
+            "such a decision belongs in a step, and a loop over a set needs sorted(); "
+            "to resume this job, restore the code or data that led there, "
             "guard a change of the code with app.patched()"
         )
-    error = RuntimeError(f"the replay would {action}, but {problem}, or retry the job with accept_changes=True")
+    error = RuntimeError(
+        f"the replay would {action}, but {problem}, or retry the job with accept_changes=True "
+        "to go on without it, which repeats its work if a new call does the same"
+    )
     return _stop(execution, error, missing, call)
 
 
@@ -228,7 +240,7 @@ def reject_changed_value(execution: Execution, call: CallRecord) -> Suspended:
     error = RuntimeError(
         f"the replay has reached {describe_call(call)}, but with another value; each ID should derive from its "
         "item, and lists, times and random values belong in a step; to resume this job, restore the value, "
-        "or retry with accept_changes=True to keep the first one"
+        "or retry with accept_changes=True to keep the first one and drop this one"
     )
     return execution.park("diverged", error)
 
