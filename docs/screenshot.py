@@ -41,7 +41,7 @@ def fill(app: journal.App, clock: ManualClock) -> None:
     """Simulate an hour of orders, with a few lost mails and an outage of the payment provider at the end."""
     rng = random.Random(5)  # noqa: S311 - reproducible sample data
 
-    @app.effect(not_performed=ConnectionError, retry=journal.Retry(attempts=2))
+    @app.effect(match=["order"], not_performed=ConnectionError, retry=journal.Retry(attempts=2))
     def charge(order: Order) -> str:
         clock.advance(rng.uniform(0.2, 0.9))
         if order.number >= 1176:

@@ -120,6 +120,11 @@ def describe_restore(restored: UnconfirmedRestore) -> list[str]:
         lines.append(f"Effects without a lookup: {', '.join(restored.without_lookup)}.")
         lines.append("If one of these happened after the backup, it happens again. Check them with their providers.")
     lines.append(
+        "A step whose record was lost runs again. If it returns another value, such as a random ID, an effect that "
+        "is identified by that value gets a new idempotency key and happens again, even if it is idempotent or "
+        "looked up by that key."
+    )
+    lines.append(
         "Calls outside a job or recover(), and work that you submit after the confirmation, are not looked up."
     )
     return lines

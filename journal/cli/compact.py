@@ -59,7 +59,10 @@ def _explain(error: InvalidCompactionError, j: Journal, through: int) -> str:
     """Return the cause and the fix in terms of command-line options."""
     if error.cursor is not None:
         name = shlex.quote(common.format_key(error.cursor))
-        return f"saved cursor {name} has unread operations; advance or delete it, or pass --past-cursor {name}"
+        return (
+            f"saved cursor {name} has unread operations; let its reader catch up; "
+            f"to skip their effects, delete it or pass --past-cursor {name}"
+        )
     if error.key is not None:
         key = shlex.quote(common.format_key(error.key))
         return f"effect {key} is unfinished; recover or resolve it, or pass --past-effect {key}"

@@ -226,7 +226,8 @@ class _Call:
             raise mark_misuse(
                 RuntimeError(
                     f"the row {self.key!r} in journal_once is older than this effect; if an ID or key was reused after "
-                    "forget_after, delete the row and retry the job; if the journal was restored, resolve the effect"
+                    "forget_after, delete the row and retry the job, which runs the function again; "
+                    "if the journal was restored, resolve the effect"
                 )
             )
 

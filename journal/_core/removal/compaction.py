@@ -123,7 +123,8 @@ class _Compaction(msgspec.Struct, frozen=True):
         for saved in needed.cursors_of(read_cursors(reader), self.stream, epoch):
             if saved.cursor < last and cursor_key(saved.name) not in self.past_cursors:
                 reason = (
-                    f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; advance or delete it"
+                    f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; "
+                    "let its reader catch up, or delete it, which skips the effects of its unread operations"
                 )
                 self._reject(reader, reason, saved.cursor, f"past_cursors=[{saved.name!r}]", cursor=saved.name)
 

@@ -133,7 +133,10 @@ def check_read(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch, positi
     """Raise `InvalidCompactionError` if a saved cursor has not reached a stream's operation at `position`."""
     for saved in cursors_of(cursors, stream, epoch):
         if saved.cursor < position:
-            reason = f"saved cursor {saved.name!r} has not reached position {position}; advance or delete it"
+            reason = (
+                f"saved cursor {saved.name!r} has not reached position {position}; "
+                "let its reader catch up, or delete it, which skips the effects of its unread operations"
+            )
             raise InvalidCompactionError(stream, reason, saved.name)
 
 

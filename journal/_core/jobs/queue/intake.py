@@ -99,7 +99,8 @@ def check_handler(reader: Reader, handler: HandlerSpec, saved: Mapping[str, Hand
     elif handler.start is None and read_stream(reader, stream)[1]:
         raise ValueError(
             f"handler {name!r} is new, but stream {stream!r} already has operations; if it was renamed, pass "
-            "its old name as name=; otherwise pass name= with start='beginning' or start='end'"
+            "its old name as name=; otherwise pass name= with start='beginning' or start='end'; "
+            "the first runs their effects even if another handler has, and the second skips them"
         )
 
 
