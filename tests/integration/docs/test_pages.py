@@ -22,6 +22,12 @@ PAGES_TO_RUN = [
 ]
 
 
+def about_jobs(page: pathlib.Path) -> str:
+    """Return the text of a page without its sections about the event journal."""
+    sections = page.read_text(encoding="utf-8").split("\n## ")
+    return "\n".join(each for each in sections if not each.startswith(("Bank\n", "Unblock a consumer\n")))
+
+
 def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
     guides = [
         *ROOT.glob("docs/jobs/*.md"),
@@ -29,7 +35,7 @@ def test_job_guides_avoid_the_terms_of_the_event_journal() -> None:
     ]
     terms = re.compile(r"\bstalled|unresolved|unfinished|\bintents?\b|\bproof", re.IGNORECASE)
 
-    assert [(page.name, term) for page in guides for term in terms.findall(page.read_text(encoding="utf-8"))] == []
+    assert [(page.name, term) for page in guides for term in terms.findall(about_jobs(page))] == []
 
 
 def uses(page: pathlib.Path, text: str) -> bool:
@@ -106,12 +112,12 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
 def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
-    guides -= {ROOT / "docs" / "production" / name for name in ("back-up.md", "upgrade.md")}  # for both APIs
+    guides -= {
+        ROOT / "docs" / "production" / name for name in ("back-up.md", "observe.md", "upgrade.md")
+    }  # for both APIs
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
-    # The last example, the bank, is about the event journal.
-    texts = {page: page.read_text(encoding="utf-8").partition("\n## Bank\n")[0] for page in guides}
 
-    found = {(page.name, term) for page, text in texts.items() for term in terms.findall(text.lower())}
+    found = {(page.name, term) for page in guides for term in terms.findall(about_jobs(page).lower())}
 
     assert found == set()
 
