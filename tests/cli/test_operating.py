@@ -177,7 +177,7 @@ def test_show_finds_an_operation_without_a_handler(path: Path) -> None:
 
 def test_bulk_resend_skips_an_effect_whose_result_was_rejected(mailer: Mailer, command: Command) -> None:
     mailer.run("a", "mail:eve", failure=TimeoutError)
-    mailer.text = "x" * 70_000
+    mailer.result = object()
     mailer.run("b", "letter:bob")
     command("resolve --all --name mail --not-performed lost --resend --reason checked")
     result = command("resolve --all --name letter --not-performed lost --resend --reason checked", 1)
@@ -188,7 +188,7 @@ def test_bulk_resend_skips_an_effect_whose_result_was_rejected(mailer: Mailer, c
 
 def test_resolve_never_offers_what_would_be_refused(mailer: Mailer, command: Command) -> None:
     mailer.run("a", "mail:eve", "secret:eve", failure=TimeoutError)
-    mailer.text = "x" * 70_000
+    mailer.result = object()
     mailer.run("b", "letter:bob")
 
     preview = command("resolve --all --name secret --not-performed lost --resend --dry-run --json")

@@ -21,6 +21,7 @@ class Mailer:
     Attributes:
         failure: Raised by each attempt. `TimeoutError` is ambiguous, and `ConnectionRefusedError` is definite.
         text: Added to each operation, argument, result and error.
+        result: If set, returned by each attempt in place of the text.
     """
 
     def __init__(self, location: Any, **options: Any) -> None:
@@ -29,13 +30,14 @@ class Mailer:
         self.attempts: list[str] = []
         self.failure: type[BaseException] | None = None
         self.text = "hello"
+        self.result: Any = None
         self.app = app = App(location, clock=self.clock, concurrency=1, **options)
 
         def send(to: str, text: str) -> str:
             self.attempts.append(to)
             if self.failure:
                 raise self.failure(text)
-            return text
+            return self.result or text
 
         @app.step(once_per=lambda to: to)
         def quote(to: str, text: str) -> str:

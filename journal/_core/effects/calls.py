@@ -63,7 +63,6 @@ class EffectCall(msgspec.Struct):
     Attributes:
         request: The fingerprint of the request.
         operation: The position of the operation that caused the effect, or 0.
-        has_large_result: Whether even an at-most-once result may exceed the headroom for outcomes.
         function: The function of an `App`'s effect, which `intent.run` calls.
         consumer: The name of the consumer that makes the call, if any.
     """
@@ -78,7 +77,6 @@ class EffectCall(msgspec.Struct):
     returns: TypeCodec
     operation: int
     retry_failed: RetryFailed = True
-    has_large_result: bool = False
     function: Callable[..., object] | None = None
     consumer: str = ""
 
@@ -121,7 +119,7 @@ class EffectCall(msgspec.Struct):
 
     def encode_result(self, value: Any) -> bytes:
         """Return a result as JSON. Raise `ValueRejectedError` if it cannot be stored."""
-        is_proof = self.guarantee is AT_MOST_ONCE and not self.has_large_result
+        is_proof = self.guarantee is AT_MOST_ONCE and self.function is None
         return self.returns.dump(value, PROOF_BYTES_MAX if is_proof else VALUE_BYTES_MAX)[0]
 
     def grace(self) -> int:

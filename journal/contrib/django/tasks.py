@@ -21,7 +21,7 @@ from journal import Handler, JournalError, NotPerformed
 from journal._support.marks import mark_reported
 from journal._support.redaction import traceback_text
 from journal.admin import Admin, JobDetail
-from journal.app.decorators import allow_large_result, without_secrets
+from journal.app.decorators import without_secrets
 from journal.contrib.django import get_app, submit
 from journal.errors import JobNotFoundError
 from journal.values import JobInfo
@@ -191,7 +191,6 @@ def _declare_effects() -> dict[bool, Any]:
     }
 
 
-@allow_large_result
 @without_secrets
 def _run(job: JobInfo) -> Any:
     """Call a task. Return its result or its exception, since both are final."""

@@ -75,3 +75,14 @@ def test_waiters_share_one_poll(app: App, monkeypatch: pytest.MonkeyPatch) -> No
         assert {type(error) for error in await asyncio.gather(*tasks, return_exceptions=True)} == {JournalClosedError}
 
     asyncio.run(asyncio.wait_for(main(), TIMEOUT_SECONDS))
+
+
+def test_large_result_of_an_effect_is_stored(app: App) -> None:
+    @app.effect
+    def export(size: int) -> str:
+        return "x" * size
+
+    job = app.handler(name="report")(export).submit(100_000, id="1")
+    app.recover()
+
+    assert job.result(0) == "x" * 100_000

@@ -197,7 +197,7 @@ def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path
         if name == "running":
             started.set()
             release.wait(60)
-        return "x" * 70_000
+        return "x" * 2**24
 
     with app.journal, mounted(app, allow_writes=True) as client:
         with pytest.raises(journal.EffectUnresolvedError):
