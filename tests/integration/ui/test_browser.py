@@ -340,7 +340,7 @@ def test_job_with_three_failed_attempts_fits_the_screen_and_shows_its_error_once
             ["pay history", "reserve(invoice=7)", "transfer(invoice=7)"]
         )
         expect(page.locator(".bar .failed")).to_have_count(3)
-        for row in page.locator(".call-row > summary .took").all():
+        for row in page.locator(".call-row > summary .bar").all():
             row.click()
         text = page.locator("main").inner_text()
         assert (text.count("503 Service Unavailable"), "Attempt 3 failed" in text) == (1, True)

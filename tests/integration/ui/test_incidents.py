@@ -217,6 +217,18 @@ def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path
     assert "an attempt succeeded" in forms[1].page.text
 
 
+def test_job_page_shows_no_duration_for_a_step(tmp_path: Path) -> None:
+    app = App(tmp_path)
+    double = app.step(name="double")(lambda number: number * 2)
+    app.handler(name="work")(double).submit(1, id="a")
+    app.recover()
+
+    with app.journal, mounted(app) as client:
+        page = client.get("job?handler=work&id=a").text
+
+    assert re.findall(r'>step</span>.*?class="took">(.*?)<', page, re.DOTALL) == [""]
+
+
 def test_restore_is_reviewed_and_confirmed(collector: Collector, tmp_path: Path) -> None:
     collector.submit("a", "b")
     collector.app.journal.backup(tmp_path / "copy")
