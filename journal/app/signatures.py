@@ -33,6 +33,11 @@ class Function:
         self._codec = codec
         self._codecs: dict[str, TypeCodec] = {}
 
+    @property
+    def inputs(self) -> list[str]:
+        """The name of the parameter that receives a handler's input, in a list that is empty if there is none."""
+        return [p.name for p in self.signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)][:1]
+
     def codec(self, name: str) -> TypeCodec:
         """Return the codec for a parameter, or for "return". Raise `TypeError` if its annotation cannot be stored."""
         if name not in self._codecs:

@@ -11,8 +11,10 @@ import contextlib
 import functools
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 from uuid import UUID
+
+import msgspec
 
 from journal import App, Handler, Job
 from journal._support.imports import requiring_extra
@@ -60,9 +62,26 @@ def get_app() -> App:
     return app
 
 
+@overload
 def submit(
     handler: Handler[T, Any, R],
     operation: T,
+    *,
+    id: str | UUID,
+    delay: float | timedelta | datetime | None = None,
+    using: str = "default",
+) -> Job[R]: ...
+@overload
+def submit(
+    handler: Handler[None, Any, R],
+    *,
+    id: str | UUID,
+    delay: float | timedelta | datetime | None = None,
+    using: str = "default",
+) -> Job[R]: ...
+def submit(
+    handler: Handler[Any, Any, R],
+    operation: Any = msgspec.UNSET,
     *,
     id: str | UUID,  # noqa: A002 - as in Handler.submit
     delay: float | timedelta | datetime | None = None,
@@ -82,7 +101,7 @@ def submit(
 
     Args:
         handler: The `@app.handler` function that the job runs.
-        operation: The handler's argument.
+        operation: The handler's argument. Omit it if the handler has none.
         id: Identifies the job, such as an order number.
         delay: Do not start the job before this much time has passed, in seconds or as a `timedelta`. It can also be a
             `datetime` with a time zone.
@@ -101,7 +120,7 @@ def submit(
     job = handler.job(id)
     if _is_taken(job):  # Nothing is added, and a different operation is refused while the transaction can roll back.
         return handler.submit(operation, id=id, delay=delay)
-    apply_on_commit(opener, connection, handler._entries_for([(id, operation)], delay))  # noqa: SLF001 - private to users
+    apply_on_commit(opener, connection, handler._entries_for([(id, handler._input(operation))], delay))  # noqa: SLF001 - private to users
     return job
 
 

@@ -48,7 +48,7 @@ async def look_up() -> None: ...
         (lambda app: app.effect(on_uncertain="skip"), ValueError),
         (lambda app: app.handler("orders", start="end"), ValueError),
         (lambda app: app.handler("orders", name="a", start="now"), ValueError),
-        (lambda app: app.handler("orders")(look_up), TypeError),
+        (lambda app: app.handler("orders")(lambda *, order: None), TypeError),
         (lambda app: app.jobs(status="done"), ValueError),
         (lambda app: App("unused", concurrency=0), ValueError),
         (lambda app: App("unused", colour=1), TypeError),

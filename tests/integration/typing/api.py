@@ -132,6 +132,18 @@ async def decorate_async(app: App) -> None:
     await charge_card(order="7")  # type: ignore[arg-type]  # an order is a number
 
 
+async def submit_without_an_input(app: App) -> None:
+    tidy = app.handler(charge)
+    nightly = app.schedule("@daily")(charge_async)
+    fulfil = app.handler(charge_of)
+
+    assert_type(tidy.submit(id="1"), Job[str])
+    assert_type(await nightly.submit_async(id="1"), Job[Receipt])
+    tidy.submit(7, id="1")  # type: ignore[call-overload]  # it has no input
+    await nightly.submit_async(7, id="1")  # type: ignore[call-overload]  # it has no input
+    fulfil.submit(id="1")  # type: ignore[call-arg]  # an order is missing
+
+
 def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     j.effect("charge-7", run=wrong, reconcile=find)  # type: ignore[arg-type]  # run takes no arguments
     j.effect(7.5, run=charge, reconcile=find)  # type: ignore[call-overload]  # invalid key type
