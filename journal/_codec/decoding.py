@@ -5,9 +5,12 @@ Only the containers and models around such a type are decoded here. Everything e
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections import abc
 from collections.abc import Callable
+from functools import partial
+from pathlib import PurePath
 from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
 import msgspec
@@ -29,6 +32,12 @@ _CONTAINERS: Final[dict[Any, Any]] = {
     frozenset: frozenset,
     tuple: tuple,
 }
+_TO_BASE_CLASS: Final[dict[Any, Callable[[Any], Any]]] = {
+    str: str.__str__,
+    int: int.__int__,
+    float: float.__float__,
+    PurePath: PurePath,
+}
 _SAFE_MESSAGE: Final = re.compile(
     r"Expected `.*|Object missing required field.*|Object contains unknown field|Invalid (?:enum )?value|Invalid [\w ]+$"
 )
@@ -38,10 +47,11 @@ _SAFE_MESSAGE: Final = re.compile(
 class ConverterBuilder:
     """Builds a function that converts JSON to a type. `named_classes` collects the classes that need `CLASS_FIELD`."""
 
-    def __init__(self, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None) -> None:
+    def __init__(self, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None, *, allow_paths: bool) -> None:
         self.named_classes: set[type] = set()
         self._encoder = Encoder(enc_hook)
-        self._dec_hook = dec_hook
+        self._dec_hook = partial(_decode_with_paths, dec_hook) if allow_paths else dec_hook
+        self._has_own_hook = dec_hook is not None
         self._built: list[tuple[Any, Convert]] = []  # not a dict, because annotations can be unhashable
 
     def build(self, annotation: Any) -> Convert:
@@ -76,7 +86,7 @@ class ConverterBuilder:
                 return self._model(cls, hints)
             if not isinstance(cls, type):
                 raise TypeError(f"{cls!r} is not a supported type")
-            if self._dec_hook is None:
+            if self._dec_hook is None or not (self._has_own_hook or issubclass(cls, PurePath)):
                 msgspec.json.Decoder(annotation)  # raises a more precise error for an invalid enum or constraint
                 raise TypeError(f"{cls.__name__} has no JSON form; pass enc_hook= and dec_hook= to App() or open()")
         return _delegate(msgspec.json.Decoder(annotation, dec_hook=self._dec_hook).decode, hides_class=False)
@@ -169,6 +179,33 @@ class ConverterBuilder:
             names = " and ".join(type(match).__name__ for match in matches)
             raise TypeMismatchError(f"value at {format_path(path)} is ambiguous: it matches {names}")
         return matches[0]
+
+
+def to_declared(value: Any, annotation: Any) -> Any:
+    """Convert scalars and containers that fit an annotation to the classes that it decodes. Leave the rest as it is."""
+    members = {codec_types.class_of(member): member for member in codec_types.union_members(annotation)}
+    for cls in [type(value)] if type(value) in members else members:
+        target, arguments = _CONTAINERS.get(cls), get_args(codec_types.unwrap(members[cls])) or (Any, Any)
+        if cls in _TO_BASE_CLASS and isinstance(value, cls) and not isinstance(value, bool):
+            return _TO_BASE_CLASS[cls](value)
+        # As a list, a set would have another order in each process.
+        fits = target and isinstance(value, abc.Sequence if cls is abc.Collection else cls)
+        if not target or not fits or isinstance(value, str | bytes):
+            continue
+        if target is dict:
+            return {to_declared(key, arguments[0]): to_declared(item, arguments[1]) for key, item in value.items()}
+        is_fixed = cls is tuple and ... not in arguments and len(arguments) == len(value)
+        return target(to_declared(item, arguments[index if is_fixed else 0]) for index, item in enumerate(value))
+    return value
+
+
+def _decode_with_paths(hook: DecodeHook | None, cls: Any, data: Any) -> Any:
+    """Act like `hook`, but also decode a file path if it does not."""
+    if not (isinstance(cls, type) and issubclass(cls, PurePath)):
+        return hook(cls, data) if hook else data
+    with contextlib.suppress(NotImplementedError, TypeError):
+        data = hook(cls, data) if hook else data
+    return data if isinstance(data, cls) else cls(data)
 
 
 def _delegate(decode: Callable[[bytes], Any], *, hides_class: bool) -> Convert:

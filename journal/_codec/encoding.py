@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import math
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping
 from enum import Enum
+from pathlib import PurePath
 from typing import Any, Final
 
 import msgspec
@@ -151,6 +153,15 @@ class Encoder(msgspec.Struct, frozen=True):
                 elif key in dumped:
                     dumped[key] = self._amend(values[field.name], dumped[key])
         return dumped
+
+
+def encode_with_paths(hook: EncodeHook | None, value: Any) -> Any:
+    """Act like `hook`, but convert a file path that it does not support to a string."""
+    if not isinstance(value, PurePath):
+        return hook(value) if hook else value
+    with contextlib.suppress(NotImplementedError, TypeError):
+        value = hook(value) if hook else value
+    return str(value) if isinstance(value, PurePath) else value
 
 
 def _check_scalar(value: object, path: Path) -> object:

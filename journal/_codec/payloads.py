@@ -6,6 +6,7 @@ in C. Any value that the fast path cannot confirm goes to the general path, whic
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import marshal
 from collections.abc import Callable
@@ -23,7 +24,7 @@ from journal._codec.class_names import CLASS_FIELD_JSON, check_class_names
 from journal._codec.comparison import are_identical, check_preserved
 from journal._codec.decoding import ConverterBuilder, DecodeHook, mismatch
 from journal._codec.depth import check_json_depth, is_shallow
-from journal._codec.encoding import EncodeHook, Encoder, encode_json
+from journal._codec.encoding import EncodeHook, Encoder, encode_json, encode_with_paths
 from journal._codec.errors import SECRET_PROBLEM, TypeMismatchError, ValueRejectedError, format_path
 
 __all__ = ["DIGEST_BYTES", "Codec", "TypeCodec", "TypeMismatchError", "ValueRejectedError", "decode_json"]
@@ -62,12 +63,15 @@ class Codec:
         self, enc_hook: EncodeHook | None = None, dec_hook: DecodeHook | None = None, *, readonly: bool = False
     ) -> None:
         self._encoder = Encoder(enc_hook)
+        self._path_encoder = Encoder(functools.partial(encode_with_paths, enc_hook))
         self._create = functools.partial(TypeCodec, enc_hook=enc_hook, dec_hook=dec_hook, readonly=readonly)
         self._cached = functools.lru_cache(codec_types.CACHED_TYPES_MAX)(self._create)
-        self.json = self._create(Any)
+        self.json = self._create(Any, allow_paths=True)
 
-    def of(self, annotation: Any, name: str) -> TypeCodec:
+    def of(self, annotation: Any, name: str, *, allow_paths: bool = True) -> TypeCodec:
         """Return the codec for a type. `None` and `Any` mean plain JSON.
+
+        Without `allow_paths`, a file path needs hooks like any other class.
 
         Raises:
             TypeError: The type cannot be stored. The message refers to it as the argument `name`.
@@ -76,9 +80,9 @@ class Codec:
             return self.json
         try:
             try:
-                return self._cached(annotation)
+                return self._cached(annotation, allow_paths=allow_paths)
             except TypeError:  # the annotation may be unhashable
-                return self._create(annotation)
+                return self._create(annotation, allow_paths=allow_paths)
         except Exception as error:
             raise TypeError(f"{name}={annotation!r} cannot be stored: {error}") from error
 
@@ -94,7 +98,10 @@ class Codec:
         except Exception:  # noqa: BLE001, S110 - the general path reports the problem
             pass
         try:
-            return sha256(canonical_form(value, self._encoder)).digest()[:DIGEST_BYTES]
+            # The second encoder could change the fingerprint of a pydantic model that contains a file path.
+            with contextlib.suppress(ValueRejectedError):
+                return sha256(canonical_form(value, self._encoder)).digest()[:DIGEST_BYTES]
+            return sha256(canonical_form(value, self._path_encoder)).digest()[:DIGEST_BYTES]
         except ValueRejectedError as error:
             raise TypeError(str(error)) from error
         except Exception as error:
@@ -110,13 +117,20 @@ class TypeCodec:
     """
 
     def __init__(
-        self, annotation: Any, enc_hook: EncodeHook | None, dec_hook: DecodeHook | None, *, readonly: bool
+        self,
+        annotation: Any,
+        enc_hook: EncodeHook | None,
+        dec_hook: DecodeHook | None,
+        *,
+        readonly: bool,
+        allow_paths: bool,
     ) -> None:
         parts = codec_types.native_parts(annotation)
         if parts is None and not readonly and (secret := codec_types.find_secret(annotation, (), [])):
             cls, path = secret
             raise TypeError(f"its {cls.__name__} at {format_path(path)} {SECRET_PROBLEM}")
-        builder = ConverterBuilder(enc_hook, dec_hook)
+        enc_hook = functools.partial(encode_with_paths, enc_hook) if allow_paths and parts is None else enc_hook
+        builder = ConverterBuilder(enc_hook, dec_hook, allow_paths=allow_paths)
         self.type = annotation
         self.is_native = parts is not None
         self._decode: Callable[[bytes], Any]

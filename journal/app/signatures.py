@@ -31,26 +31,26 @@ class Function:
         self.signature = inspect.signature(function)
         self._is_plain = all(each.kind is each.POSITIONAL_OR_KEYWORD for each in self.signature.parameters.values())
         self._codec = codec
-        self._codecs: dict[str, TypeCodec] = {}
+        self._codecs: dict[tuple[str, bool], TypeCodec] = {}
 
     @property
     def inputs(self) -> list[str]:
         """The name of the parameter that receives a handler's input, in a list that is empty if there is none."""
         return [p.name for p in self.signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)][:1]
 
-    def codec(self, name: str) -> TypeCodec:
+    def codec(self, name: str, *, allow_paths: bool = True) -> TypeCodec:
         """Return the codec for a parameter, or for "return". Raise `TypeError` if its annotation cannot be stored."""
-        if name not in self._codecs:
+        if (name, allow_paths) not in self._codecs:
             label = f"{self.name}: the annotation {name}"
             try:
-                self._codecs[name] = self._codec.of(self._annotation(name), label)
+                self._codecs[name, allow_paths] = self._codec.of(self._annotation(name), label, allow_paths=allow_paths)
             except NameError as error:
                 raise TypeError(f"{label} cannot be resolved: {error}; define the type at module level") from error
             except TypeError as error:
                 if name == "return":
                     raise
                 raise TypeError(f"{error}; an effect can also name the argument in exclude=") from error
-        return self._codecs[name]
+        return self._codecs[name, allow_paths]
 
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Return the arguments of a call by name, including the defaults."""

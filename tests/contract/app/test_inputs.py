@@ -2,12 +2,17 @@
 
 import asyncio
 import contextlib
+from collections import OrderedDict, abc
+from http import HTTPMethod, HTTPStatus
+from pathlib import Path, PurePath
+from typing import Any
 
 import pytest
 
 from journal import App
 from journal.errors import InvalidOperationError
 from journal.testing import ManualClock
+from tests.support.apps import Service
 
 
 def test_handler_without_an_input_runs(app: App) -> None:
@@ -49,3 +54,61 @@ def test_wrong_number_of_inputs_is_refused(app: App) -> None:
         app.handler(name="one")(lambda order: None).submit(id="1")
     with pytest.raises(InvalidOperationError):
         app.handler(name="none")(lambda: None).submit(7, id="1")  # type: ignore[call-overload]  # the mistake
+
+
+@pytest.mark.parametrize(
+    "annotation,value,received",
+    [
+        (Path, Path("a"), Path("a")),
+        (PurePath, Path("a"), PurePath("a")),
+        (str | None, HTTPMethod.GET, "GET"),
+        (abc.Sequence[Path], (Path("a"),), [Path("a")]),
+        (abc.Set[int], frozenset({1}), {1}),
+        (dict[str, tuple[str, int]], OrderedDict(a=("b", HTTPStatus.OK)), {"a": ("b", 200)}),
+    ],
+)
+def test_argument_that_fits_its_annotation_is_accepted(
+    service: Service, annotation: Any, value: Any, received: Any
+) -> None:
+    app, seen = service.app, []
+
+    @app.step
+    def describe(item: annotation) -> str:
+        return repr(item)
+
+    @app.effect
+    def send(item: annotation) -> str:
+        seen.append(repr(item))
+        raise TimeoutError
+
+    @send.reconcile
+    def find(item: Any) -> str:
+        return repr(item)
+
+    @app.handler
+    def upload() -> list[str]:
+        return [describe(value), send(value)]
+
+    job = upload.submit(id="1")
+    app.recover()
+    service.clock.advance(60)
+    app.recover()
+
+    assert job.result(0) == [repr(value), repr(received)]
+    assert seen == [repr(received)]
+
+
+def test_path_is_stored_although_the_hooks_do_not_support_it() -> None:
+    def unsupported(*_: Any) -> Any:
+        raise NotImplementedError
+
+    with contextlib.closing(App(":memory:", enc_hook=unsupported, dec_hook=unsupported)) as app:
+
+        @app.handler
+        def convert(file: Path) -> Path:
+            return file.with_suffix(".pdf")
+
+        job = convert.submit(Path("a.txt"), id="1")
+        app.recover()
+
+        assert job.result(0) == Path("a.pdf")
