@@ -67,6 +67,7 @@ nav:
       - Tutorial: jobs/index.md
       - jobs/effects.md
       - jobs/waits.md
+      - jobs/progress.md
       - jobs/schedules.md
       - jobs/test.md
       - Optional topics:

@@ -539,9 +539,9 @@ class Admin:
     ) -> int:
         """Remove a finished job's data, for example to delete personal data, and return the number of records changed.
 
-        This removes the submitted value, the arguments and results of its calls, delivered values, error text and
-        operators' earlier reasons, all in one commit. IDs, keys and statuses remain, so nothing runs again. If other
-        handlers got a job for the same submission, those jobs are erased too.
+        This removes the submitted value, the arguments and results of its calls, delivered and published values, error
+        text and operators' earlier reasons, all in one commit. IDs, keys and statuses remain, so nothing runs again. If
+        other handlers got a job for the same submission, those jobs are erased too.
 
         The old bytes stay on disk until you call `Journal.vacuum`. Erasing scans all effects, so it is slow on a large
         journal.

@@ -38,6 +38,7 @@ HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds
 SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
 ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
 FAILING: Final = b"\x3e"  # job -> JobRecord, while it is unfinished and has an error
+PUBLISHED: Final = b"\x43"  # job + digest of the name + number -> PublicationRecord
 EXPIRY: Final = b"\x3d"  # the three indexes below, which only retention and erasure read
 DIRECT_CALLS: Final = EXPIRY + b"c"  # TIME_MAX minus the time + digest of kind and key -> CallRecord without a job
 MARKERS: Final = EXPIRY + b"m"  # stream + job -> JobRecord with `is_expired`
@@ -70,6 +71,7 @@ JOB_TABLES: Final = {
     ISOLATED: "isolated",
     FAILING: "failing",
     EXPIRY: "expiry",
+    PUBLISHED: "published",
 }
 
 SCHEDULE_ORDER: Final = bytes(DIGEST_BYTES)
@@ -187,6 +189,11 @@ def event_key(job: bytes, name: str, event_id: str | None) -> bytes:
     return events_prefix(job, name) + digest((event_id or "").encode())
 
 
+def published_prefix(job: bytes, name: str) -> bytes:
+    """Return the prefix of the rows of the values that a job has published under one name."""
+    return PUBLISHED + job + digest(name.encode())
+
+
 def status_prefix(status: str, handler: str) -> bytes:
     """Return the prefix of the rows of a handler's jobs that have a status."""
     return JOB_STATUSES + name_key(status) + name_key(handler)
@@ -284,6 +291,8 @@ def app_keys(record: records.AppRecord) -> tuple[bytes, ...]:
             return tuple(_call_keys(record))
         case records.MessageRecord():
             return (event_key(record.job, record.name, record.id),)
+        case records.PublicationRecord():
+            return (published_prefix(record.job, record.name) + pack_u64(record.number),)
         case records.SubmissionRecord():
             key = submission_key(record.stream, record.epoch, record.op_id)
             if not record.parent:

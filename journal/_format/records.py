@@ -313,7 +313,9 @@ WaitReason = Literal[
 ParkReason = Literal[
     "uncertain", "retries-exhausted", "error", "conflict", "invalid-operation", "code-changed", "diverged"
 ]
-CallKind = Literal["effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry", "cleanup"]
+CallKind = Literal[
+    "effect", "step", "wait", "submit", "patch", "watch", "deliver", "cancel", "retry", "cleanup", "publish"
+]
 Labels = tuple[tuple[str, str], ...]
 AcceptChanges = bool | Literal["as-new"]
 AS_NEW: Final = "as-new"
@@ -490,7 +492,7 @@ class CallRecord(Stored, frozen=True, tag=8):
         sources: The topics that `wait_any`, `wait_all` or `Job.result` waits for.
         answer: The final answer, or `None`. For `wait_for`, the position of the value; for `wait_any` and `wait_all`,
             indexes into `sources`; for a `patch`, `deliver`, `cancel` or `retry`, 0 or 1; for a `submit`, the epoch.
-            It is empty after a timeout.
+            For a `publish`, it is 1. It is empty after a timeout.
         checked_restore: The time of a restore after which the lookup did not find the effect, or 0.
         value_hash: For a `submit` or `deliver`, the digest of the value's JSON.
         outer: Set only by version 0.4, in a record that linked a nested call to its caller. Such a record is not a call,
@@ -553,6 +555,16 @@ class MessageRecord(Stored, frozen=True, tag=9):
     id: str | None = None
     previous: int = 0
     error: str | None = None
+
+
+class PublicationRecord(Stored, frozen=True, tag=24):
+    """A value that a job has published, as JSON. `number` counts the job's earlier values with this name."""
+
+    job: bytes
+    name: str
+    at: int
+    value: bytes
+    number: int = 0
 
 
 class SubmissionRecord(Stored, frozen=True, tag=10):
@@ -657,7 +669,15 @@ class LimitRecord(Stored, frozen=True, tag=14):
 
 
 AppRecord = (
-    JobRecord | CallRecord | MessageRecord | SubmissionRecord | LabelRecord | PauseRecord | ScheduleRecord | LimitRecord
+    JobRecord
+    | CallRecord
+    | MessageRecord
+    | PublicationRecord
+    | SubmissionRecord
+    | LabelRecord
+    | PauseRecord
+    | ScheduleRecord
+    | LimitRecord
 )
 EpochRecord = CompactionRecord | ResetRecord | PrivateRecord
 StreamRecord = OperationRecord | EpochRecord | ReplicaRecord
@@ -678,6 +698,7 @@ KINDS: Final[dict[type[LogRecord], str]] = {
     JobRecord: "durability/job",
     CallRecord: "durability/call",
     MessageRecord: "durability/event",
+    PublicationRecord: "durability/publication",
     SubmissionRecord: "durability/submission",
     LabelRecord: "durability/labels",
     PauseRecord: "durability/pause",
@@ -692,6 +713,7 @@ CONTENT_FIELDS: Final[dict[type[LogRecord], str]] = {
     JobRecord: "result",
     CallRecord: "arguments",
     MessageRecord: "value",
+    PublicationRecord: "value",
 }
 
 

@@ -48,7 +48,7 @@ REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
 # Index tables. Those that most commits touch sort last, so that they share a page with each other.
 STEPS: Final = b"\x20"  # key -> StepRecord
 PHASES: Final = b"\x21"  # phase + key -> the last event, if it is failed, uncertain or cleared
-# The tables 0x22 to 0x2d and 0x31 to 0x3e are those of `job_index`.
+# The tables 0x22 to 0x2d, 0x31 to 0x3e and 0x43 are those of `job_index`.
 UNRESOLVED: Final = b"\x2e"  # key -> the last event, if it is uncertain or failed, and neither permanent nor resolved
 LATE_OUTCOMES: Final = b"\x2f"  # digest of a key + attempt -> an event with the phase LATE
 EFFECTS: Final = b"\x30"  # key -> the last event, unless the intent is open

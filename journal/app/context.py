@@ -88,7 +88,7 @@ class JobScope(msgspec.Struct):
                 time.sleep(_LOOP_PAUSE_SECONDS)
             raise self._suspension()
         steps = self._enter(build, open_call)
-        token = _current.set(_InsideCall(self.opener, self.execution))
+        token = _current.set(_InsideCall(self.opener, self.execution, self))
         try:
             return self._unwrap(self.session.run(steps))
         finally:
@@ -107,7 +107,7 @@ class JobScope(msgspec.Struct):
         defers = functools.partial(execution.defers_cancellation, open_call)
         execution.running.add(open_call)  # The generator starts in a later iteration of the loop.
         try:
-            with setting(_current, _InsideCall(self.opener, execution)), self.all_tasks.calling():
+            with setting(_current, _InsideCall(self.opener, execution, self)), self.all_tasks.calling():
                 return self._unwrap(await self.session.runtime.driver().run_detached(steps, defers))
         except asyncio.CancelledError:
             open_call.is_cancelled = True
@@ -210,6 +210,7 @@ class _InsideCall(msgspec.Struct, frozen=True):
 
     opener: SessionOpener
     execution: Execution
+    scope: JobScope
 
 
 _current: Final[ContextVar[JobScope | _InsideCall | None]] = ContextVar("journal_job", default=None)
@@ -246,6 +247,14 @@ def acting_scope(opener: SessionOpener) -> JobScope | None:
     """Act like `job_scope`, but return `None` for the end of an `around_job` hook."""
     scope = job_scope(opener)
     return None if scope is None or scope.is_leaving_hooks else scope
+
+
+def calling_scope(opener: SessionOpener) -> JobScope | None:
+    """Return the scope of the job whose effect, step or lookup is running, if the job belongs to this app."""
+    current = _current.get()
+    if isinstance(current, _InsideCall) and current.opener is opener and current.scope.pid == os.getpid():
+        return current.scope
+    return None
 
 
 def caller_root(session: Session) -> int:

@@ -49,7 +49,7 @@ _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id", "han
 """Fields compared for every line that refers to a position."""
 _REQUIRED_FIELDS: Final = (*_IDENTITY_FIELDS, "actor")
 """Fields that the line of a commit must have, if its record has a value for them."""
-_JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "note")
+_JOB_FIELDS: Final = ("status", "operation_position", "due_at", "effect", "step", "wait", "publish", "number", "note")
 _RECORD_FIELDS: Final = {
     *_JOB_FIELDS,
     *_IDENTITY_FIELDS,

@@ -134,6 +134,8 @@ def _describe_job(detail: JobDetail) -> Iterator[str]:
     awaited += [f"message {name}" for name in detail.awaited_messages]
     if awaited:
         yield f"waits for: {', '.join(awaited)}"
+    for name, value in detail.published.items():
+        yield f"published: {name} {common.format_json(value)}".rstrip()
     for name, message_id in detail.unread_messages:
         yield f"unread message: {name} {message_id or ''}".rstrip()
     for title, call in (("recorded call", detail.missing_call), ("new call", detail.new_call)):

@@ -336,6 +336,7 @@ class LogEntry(msgspec.Struct, _Response, frozen=True):
             - `durability/effect`, `durability/step`: a change of an effect, or the result of a step.
             - `durability/job`, `durability/park`: a change of a job.
             - `durability/call`, `durability/event`: a call of an effect, step or wait, or a value delivered to a job.
+            - `durability/publication`: a value that a job has published.
             - Other `durability/...` kinds: an app's submissions, labels, pauses, schedules and limits.
             - `compaction`, `reset`, `pruned`, `tombstones`: a note that old records were deleted or hidden.
             - `gap`: the numbers from `first` to its own were skipped after a restore.

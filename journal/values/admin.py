@@ -231,6 +231,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
             about to complete, or if there is no `missing_call`.
         changed_arguments: If both are calls of one function, the names of the compared arguments that differ.
+        published: The last value that the job has passed to `App.publish` under each name, as plain JSON.
     """
 
     job: JobInfo
@@ -246,6 +247,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
     missing_call: Call | None
     new_call: Call | None
     changed_arguments: list[str]
+    published: dict[str, Any]
 
 
 class HandlerStatus(msgspec.Struct, _Response, frozen=True):

@@ -100,14 +100,35 @@ def retention_rows(directory: Path) -> dict[str, str]:
     app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20, retention=0)
     charge = app.effect(name="charge", once_per=lambda order: order)(lambda order: order)
     app.handler("orders", name="fulfil")(lambda order: [charge(order)])
-    with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        session = app._opener.get()
-    session.app.process = "host:1"
-    session.ctx.monotonic = lambda: 0
+    _open_fixed(app)
     with contextlib.closing(app):
         app.journal.append_all("orders", [("deleted", 1), ("last", 1)], actor="ann")
         app.recover()
     return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
+
+
+def publication_rows(directory: Path) -> dict[str, str]:
+    """Let two jobs publish in a new journal, erase one, and return its indexes and its log."""
+    app = journal.App(directory, concurrency=1, clock=lambda: START, map_size=2**20)
+
+    @app.handler
+    def export(rows: int) -> None:
+        app.publish("rows", rows)
+
+    _open_fixed(app)
+    with contextlib.closing(app):
+        export.submit_all([("erased", 1), ("kept", 2)])
+        app.recover()
+        Admin(app.journal).erase("export", "erased", actor="ann", reason="asked")
+    return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
+
+
+def _open_fixed(app: journal.App) -> None:
+    """Open an app so that its records are the same in every run."""
+    with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
+        session = app._opener.get()
+    session.app.process = "host:1"
+    session.ctx.monotonic = lambda: 0
 
 
 def gap_rows(directory: Path) -> dict[str, str]:
@@ -136,5 +157,7 @@ if __name__ == "__main__":
         (DATA / "replica-rows.json").write_text(json.dumps(replica_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "retention-rows.json").write_text(json.dumps(retention_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "publication-rows.json").write_text(json.dumps(publication_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "gap-rows.json").write_text(json.dumps(gap_rows(Path(name)), indent=1) + "\n")

@@ -25,7 +25,7 @@ from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.removal import needed
 from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_stream
-from journal._format.job_index import CALLS, EVENTS, JOBS, labels_key
+from journal._format.job_index import CALLS, EVENTS, JOBS, PUBLISHED, labels_key
 from journal._format.records import (
     CLEARED,
     CONTENT_FIELDS,
@@ -189,7 +189,7 @@ class _Plan:
                 continue
             self._check_consumers(position, operation.record)
             self._add(operation)
-            for table in (JOBS, EVENTS, CALLS):
+            for table in (JOBS, EVENTS, PUBLISHED, CALLS):
                 for row in checked(scan_all(self.reader, table + pack_u64(position))):
                     self._add(row)
                     if table == JOBS:

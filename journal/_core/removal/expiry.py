@@ -26,7 +26,7 @@ from journal._core.removal.deletion import ROWS_PER_PREFIX_MAX, Deletion, SplitE
 from journal._core.removal.erasure import erased_operation
 from journal._core.requests import Context
 from journal._format import job_index as keys, records
-from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, callee_key, key_of
+from journal._format.job_index import CALLERS, CALLS, EVENTS, JOBS, PUBLISHED, callee_key, key_of
 from journal._format.records import CallRecord, EffectEntry, ExpiredId, ExpiredKey, JobRecord, OperationRecord
 from journal._store import TIME_MAX, Row, pack_u64
 
@@ -86,7 +86,7 @@ class Expiry:
         jobs = self._without_awaited(
             [row for row in rows if self._is_own(row.record) and not needed.is_active(row.record)]
         )
-        prefixes = [table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS)]
+        prefixes = [table + key_of(row.record) for row in jobs for table in (CALLS, EVENTS, PUBLISHED)]
         children = [keys.CHILDREN + key_of(row.record) for row in jobs if row.record.parent]
         deletion.read(keys=[_submission_key(row.record) for row in jobs], prefixes=prefixes + children)
         calls = {row.position: deletion.rows(CALLS + key_of(row.record)) for row in jobs}
@@ -98,8 +98,8 @@ class Expiry:
             job, own_calls = row.record, calls[row.position]
             if any(self._is_needed(call.record, [row]) for call in own_calls):
                 continue
-            events = deletion.rows(EVENTS + key_of(job))
-            deletion.delete(*events)
+            values = deletion.rows(EVENTS + key_of(job)) + deletion.rows(PUBLISHED + key_of(job))
+            deletion.delete(*values)
             finished_at = max([job.at, *(self._changed_at(call.record) for call in own_calls)])
             deleted_calls += [(call, job.at) for call in own_calls]
             child_count = 0
@@ -107,7 +107,7 @@ class Expiry:
                 deletion.guards[submission.key] = submission.position
                 ancestors[key_of(job)] = submission.record.ancestor or job.parent
                 child_count = len(deletion.keys(keys.CHILDREN + key_of(job)))
-            if max(len(own_calls), len(events), child_count) >= ROWS_PER_PREFIX_MAX:
+            if max(len(own_calls), len(values), child_count) >= ROWS_PER_PREFIX_MAX:
                 resume_at = resume_at or row.key
             else:
                 deletion.delete(row)

@@ -18,7 +18,7 @@ from journal._core.effects.reading import read_current_events
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
 from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
-from journal._core.jobs.model import reading as job_reading
+from journal._core.jobs.model import publications, reading as job_reading
 from journal._core.jobs.model.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.removal import needed
@@ -238,6 +238,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
         awaited_jobs=list(map(info_of, _awaited_jobs(store, job, topics))),
         awaited_messages=[topic[1:].decode() for topic in topics if topic.startswith(Topic.EVENT)],
         unread_messages=[(event.name, event.id) for event in unread],
+        published={each.name: decode_json(each.value) for each in publications.read_latest(key, store) if each.value},
         missing_call=missing_call,
         new_call=new_call,
         changed_arguments=list(getattr(job.divergence, "changed", None) or ()),

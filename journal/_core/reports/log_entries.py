@@ -51,6 +51,7 @@ APP_EVENTS: Final[dict[tuple[str, str | None], tuple[str, str]]] = {
     ("durability/event", "expired"): ("info", "wait_expired"),
     ("durability/event", "rejected"): ("warning", "message_rejected"),
     ("durability/event", "unread"): ("warning", "message_unread"),
+    ("durability/publication", None): ("info", "value_published"),
     ("durability/submission", None): ("info", "submission_recorded"),
     ("durability/labels", None): ("info", "labels_recorded"),
     ("durability/pause", "paused"): ("info", "work_paused"),
@@ -117,6 +118,9 @@ def describe(record: records.AppRecord, *, with_content: bool = False) -> dict[s
             content = {"arguments": record.arguments, "traceback": record.traceback}
         case records.MessageRecord():
             fields = _event_fields(record)
+            content = {"value": record.value}
+        case records.PublicationRecord():
+            fields = _job_identity(record.job) | {"publish": record.name, "number": record.number}
             content = {"value": record.value}
         case records.SubmissionRecord():
             parent = f"{split_job_key(record.parent)[0]}/{record.parent_id}" if record.parent else None

@@ -1,4 +1,4 @@
-"""Run the programs of the guide to event-sourced services as real processes."""
+"""Run the programs of the guides to event-sourced services and to published values as real processes."""
 
 import contextlib
 import itertools
@@ -69,6 +69,20 @@ def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.Capt
             server.wait(WAIT_SECONDS)
 
     assert "Application shutdown complete" in capfd.readouterr().err
+
+
+def test_feed_of_published_values_resumes_after_the_server_is_killed() -> None:
+    write_files(ROOT / "docs/jobs/progress.md")
+    with serve() as (_, client):
+        assert client.post("/orders/a").json() == {"link": "https://pay.example/a"}
+        with client.stream("GET", "/orders/a/status") as response:
+            assert read_message(response.iter_lines()) == {"id": "1", "data": '"awaiting payment"'}
+
+    with serve() as (_, client), client.stream("GET", "/orders/a/status", headers={"Last-Event-ID": "1"}) as response:
+        client.post("/orders/a/payment")
+        lines = response.iter_lines()
+        assert read_message(lines) == {"id": "2", "data": '"paid"'}
+        assert read_message(lines) == {"event": "end", "data": "completed"}
 
 
 def test_rebuild_and_snapshot_remove_the_events_that_a_restore_lost() -> None:

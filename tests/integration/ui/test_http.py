@@ -53,6 +53,20 @@ def test_job_page_lists_unread_messages(app: App) -> None:
         assert "click-1" in client.get(POISON).text.partition("Unread messages")[2]
 
 
+def test_job_page_shows_the_latest_published_values(app: App) -> None:
+    @app.handler
+    def export(file: str) -> None:
+        app.publish("stage", "reading")
+        app.publish("stage", "<writing>")
+
+    export.submit("a", id="a")
+    app.recover()
+    with mounted(app) as client:
+        card = client.get("job?handler=export&id=a").text.partition("Published values")[2]
+    assert "&lt;writing&gt;" in card
+    assert "reading" not in card
+
+
 def test_pages_and_actions_on_lmdb(app: App) -> None:
     check_pages_and_actions(app)
 

@@ -27,6 +27,7 @@ from tests.support.golden import (
     build_app,
     gap_rows,
     hex_rows,
+    publication_rows,
     replica_rows,
     retention_rows,
 )
@@ -104,6 +105,10 @@ def test_replica_writes_the_golden_rows(path: Path) -> None:
 
 def test_retention_leaves_the_golden_rows(path: Path) -> None:
     assert retention_rows(path) == json.loads((DATA / "retention-rows.json").read_text())
+
+
+def test_publish_writes_the_golden_rows(path: Path) -> None:
+    assert publication_rows(path) == json.loads((DATA / "publication-rows.json").read_text())
 
 
 def test_restore_writes_the_golden_rows(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ There is one module for each kind of call:
     waits        a sleep, or a wait for a message or for other jobs; also `App.patched`
     submissions  a submission, in a job or outside
     actions      a handler's `deliver`, `cancel` or `retry`
+    publishing   `App.publish`
     direct       an effect or step outside a job
     reuse        a key that retention has deleted, or should have forgotten
 

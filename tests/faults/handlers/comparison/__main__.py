@@ -33,6 +33,7 @@ def main() -> None:
             for result in results:
                 verdicts[result.verdict] += 1
                 totals["effects"] += sum(map(len, result.as_job.calls.values()))
+                totals["published values"] += sum(map(len, result.as_job.published.values()))
                 totals["executions"] += len(result.processes)
                 totals["jobs that ran in several processes"] += len(set(result.processes)) > 1
                 totals["programs with equal calls in concurrent branches"] += result.program.shares_calls

@@ -17,6 +17,8 @@ from typing import Any, Final
 import msgspec
 
 from journal import App, EffectFailedError
+from journal.admin import Admin
+from journal.errors import JobFailedError, JobParkedError
 from journal.values import JobInfo
 from tests.faults.handlers.comparison.programs import ERRORS, Program, generate
 from tests.faults.handlers.comparison.provider import FUNCTIONS, Declined, Provider
@@ -30,13 +32,15 @@ CORRECT: Final = ("same calls and result", "same calls and exception", SWAPPED)
 
 @dataclass(frozen=True)
 class Run:
-    """The effects of each branch, and the program's result or the name of its exception."""
+    """The effects and published values of each branch, and the program's result or the name of its exception."""
 
     calls: dict[str, list[str]]
     outcome: list[int] | str | None
+    published: dict[str, list[Any]]
 
     def __str__(self) -> str:
-        return "\n".join([str(self.outcome), *(f"  {who}: {', '.join(calls)}" for who, calls in self.calls.items())])
+        branches = [f"  {who}: {', '.join(calls)}" for who, calls in self.calls.items()]
+        return "\n".join([str(self.outcome), *branches, f"  published: {self.published}"])
 
     def starts_with(self, other: Run) -> bool:
         """Return whether each branch of the other run has made the first calls of this one, and no others."""
@@ -70,6 +74,8 @@ class Result:
             return f"still {job.status}"
         if self.as_job.calls != self.as_python.calls:
             return "fewer calls"
+        if self.as_job.published != self.as_python.published:
+            return "other published values"
         if self.as_job.outcome != self.as_python.outcome:
             return "another result"
         return "same calls and result" if job.status == "completed" else "same calls and exception"
@@ -85,6 +91,14 @@ class Result:
 def run_as_python(program: Program, job: str) -> Run:
     """Run a program without the journal, without transient failures, and without waiting for its durable sleeps."""
     provider = Provider()
+    published: dict[str, list[Any]] = {}
+
+    def publish(name: str, value: Any) -> None:
+        published.setdefault(name, []).append(value)
+
+    async def publish_async(name: str, value: Any) -> None:
+        await asyncio.sleep(0)
+        publish(name, value)
 
     def twins(name: str) -> dict[str, Any]:
         def plain(who: str, value: int | str) -> int | str:
@@ -99,7 +113,11 @@ def run_as_python(program: Program, job: str) -> Run:
 
         return {name: plain, f"{name}_async": coroutine}
 
-    names: dict[str, Any] = {"app": SimpleNamespace(sleep=lambda *_: None, sleep_async=lambda *_: asyncio.sleep(0))}
+    names: dict[str, Any] = {
+        "app": SimpleNamespace(
+            sleep=lambda *_: None, sleep_async=lambda *_: asyncio.sleep(0), publish=publish, publish_async=publish_async
+        )
+    }
     for name in FUNCTIONS:
         names |= twins(name)
 
@@ -113,7 +131,23 @@ def run_as_python(program: Program, job: str) -> Run:
         outcome = asyncio.run(handle(job)) if program.is_async else handle(job)
     except ERRORS as error:
         outcome = type(error).__name__
-    return Run(provider.calls(job), outcome)
+    return Run(provider.calls(job), outcome, published)
+
+
+def follow_all(app: App, jobs: list[JobInfo]) -> dict[str, dict[str, list[Any]]]:
+    """Return what a follower of each name gets, by the job's ID."""
+
+    def never_run(job: str) -> Any:
+        raise AssertionError(job)
+
+    handlers = {name: app.handler(name=name)(never_run) for name in {job.handler for job in jobs}}
+    published: dict[str, dict[str, list[Any]]] = {job.id: {} for job in jobs}
+    for job in jobs:
+        for name in Admin(app.journal).job(job.handler, job.id).published:
+            with contextlib.suppress(JobFailedError, JobParkedError, TimeoutError):
+                for value in handlers[job.handler].job(job.id).follow(name, timeout=0):
+                    published[job.id].setdefault(name, []).append(value)
+    return published
 
 
 def run_batch(
@@ -137,6 +171,7 @@ def run_batch(
     with contextlib.closing(App(batch.location)) as app:
         assert list(app.journal.verify()) == []
         jobs = {job.id: job for job in app.jobs()}
+        published = follow_all(app, list(jobs.values()))
     provider = Provider(batch.read_ledger())
     executions = [line.split() for line in batch.executions.read_text().splitlines()]
     results = []
@@ -145,7 +180,7 @@ def run_batch(
         outcome = job.result
         if job.status == "failed" and job.error:
             outcome = "EffectFailedError" if " the call " in job.error else job.error.partition(":")[0]
-        as_job = Run(provider.calls(job.id), outcome)
+        as_job = Run(provider.calls(job.id), outcome, published[job.id])
         processes = [process for name, process in executions if name == job.id]
         results.append(Result(seed, program, job, run_as_python(program, job.id), as_job, processes))
     return results

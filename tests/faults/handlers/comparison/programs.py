@@ -114,7 +114,7 @@ class _Generator:
         else:
             kinds = [self.new_id, self.sleep, self.pause, self.child]
             kinds += [self.deadline] * place.is_async
-            kinds += [self.effect] * 6 + [self.step] * 2
+            kinds += [self.effect] * 6 + [self.step] * 2 + [self.publish] * 3
             kinds += [self.failure] * (5 if place.is_caught else self._random.random() < 0.3)
             kinds += [self.leave_loop] * place.is_in_loop
             kinds += [self.shared_call] * 3 * (self._may_share and place.is_branch)
@@ -137,6 +137,9 @@ class _Generator:
 
     def new_id(self, place: _Place) -> Lines:
         return [place.call("label", "who", place.call("new_id", "who", 0))]
+
+    def publish(self, place: _Place) -> Lines:
+        return [place.call("app.publish", "who", "list(seen)")]
 
     def child(self, place: _Place) -> Lines:
         submit = place.call("invoice.submit", "who", f"id={place.call('new_id', 'who', 0)}")

@@ -1,0 +1,52 @@
+"""`App.publish`, in a handler and inside its calls."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal._codec.keys import check_name, encode_key
+from journal._codec.payloads import ValueRejectedError
+from journal._core.jobs.model import publications
+from journal._core.jobs.model.states import combine
+from journal._core.jobs.running.branches import OpenCall
+from journal._core.jobs.running.execution import Execution
+from journal._core.jobs.running.recording import Update
+from journal._core.requests import Steps
+from journal._format.records import PublicationRecord
+from journal._store import Decision
+from journal._support.sizes import KEY_BYTES_MAX, VALUE_BYTES_MAX
+
+
+def publish(name: Any, value: Any, execution: Execution, open_call: OpenCall) -> Steps[None]:
+    """Store a handler's value, unless an earlier execution has stored one for this use of the name.
+
+    The call is recorded, because the tasks of a replay could otherwise continue in another order.
+    """
+    record = _new_record(execution, name, value)
+    key = encode_key((record.name, execution.count_use(("publish", record.name))))
+    call = execution.new_call(open_call, "publish", key, record.name)
+    yield from execution.reach(open_call, call)
+    open_call.is_protected = True
+    yield from execution.take_turn(open_call, call)
+    known = execution.history.record_of(call)
+    if execution.is_dry or (known and known.answer):
+        return
+    execution.replay.give_way(open_call)
+    append = Decision(lambda reader, _: publications.append(record, reader))
+    yield from execution.recorder.record_all([Update(call, {"answer": (1,)})], extra=append)
+
+
+def publish_in_call(name: Any, value: Any, execution: Execution) -> Steps[None]:
+    """Store a value of an effect, step or lookup. It is dropped if the execution has lost its claim."""
+    record = _new_record(execution, name, value)
+    claim_guard = execution.recorder.build([])
+    yield Decision(lambda reader, _: combine([claim_guard, publications.append(record, reader)]))
+
+
+def _new_record(execution: Execution, name: Any, value: Any) -> PublicationRecord:
+    name = check_name(name, "name", KEY_BYTES_MAX)
+    try:
+        data, _ = execution.ctx.codec.of(type(value), "value").dump(value, VALUE_BYTES_MAX)
+    except ValueRejectedError as error:
+        raise TypeError(f"the value published as {name!r} must be plain JSON or a model: {error}") from error
+    return PublicationRecord(execution.key, name, execution.ctx.now(), data)
