@@ -165,7 +165,14 @@ class Admin:
         return details.timeline(self._ctx.store, check_id(op_id))
 
     def attention(
-        self, *, name: str | None = None, prefix: Key | None = None, after: Key | None = None, limit: int | None = 50
+        self,
+        *,
+        name: str | None = None,
+        prefix: Key | None = None,
+        group: str | None = None,
+        failed: bool = False,
+        after: Key | None = None,
+        limit: int | None = 50,
     ) -> list[EffectDetail]:
         """List the uncertain effects, sorted by key. Check each with its provider, and record the answer with `resolve`.
 
@@ -179,10 +186,15 @@ class Admin:
         Args:
             name: Only calls of the `@app.effect` function with this name.
             prefix: Only keys that start with this string, or with this tuple's elements.
+            group: Only effects with this `EffectDetail.group`, which have the same function and cause.
+            failed: List the permanent failures that have parked a job instead, such as those of an expired API key. A
+                failure is left out if a handler has acted on it by making another call, such as a refund.
             after: To get the next page, pass the last key of the previous one.
             limit: The maximum number of effects, or `None` for no limit.
         """
-        return details.attention(self._ctx.store, prefix=prefix, name=name, after=after, limit=limit)
+        return details.attention(
+            self._ctx.store, prefix=prefix, name=name, group=group, failed=failed, after=after, limit=limit
+        )
 
     def effect(self, key: Key) -> EffectDetail | None:
         """Return an effect's state, its arguments and the jobs that called it, or `None` if the key is unused.
@@ -441,6 +453,7 @@ class Admin:
         actor: str,
         reason: str,
         resend: bool = False,
+        failed: bool = False,
     ) -> Applied:
         """Record one outcome for several uncertain effects of the `@app.effect` function called `name`.
 
@@ -450,10 +463,18 @@ class Admin:
         An effect is skipped if `attention` no longer lists it at that position, or if `resolve` refuses the outcome.
         So is one with `EffectDetail.was_resent`, and for `Accepted` one with `needs_running`; use `resolve` for those. If
         the call is interrupted, repeat it.
+
+        With `failed=True`, the effects are those of `attention(failed=True)`, and their jobs run them again. Pass only
+        the positions of one cause that you have fixed, so that a declined card is not charged again.
+
+        Raises:
+            ValueError: `failed` is combined with `resend`, or with an outcome other than `NotPerformed`.
         """
+        if failed and (resend or not isinstance(outcome, NotPerformed)):
+            raise ValueError("failed=True needs the outcome NotPerformed and no resend; the jobs then repeat the calls")
         shown = {check_int(position, "each position") for position in positions}
         changed = 0
-        for effect in self.attention(name=check_name(name, "name", STREAM_BYTES_MAX), limit=None):
+        for effect in self.attention(name=check_name(name, "name", STREAM_BYTES_MAX), failed=failed, limit=None):
             key, position = effect.record.key, effect.record.position
             needs_own_answer = effect.was_resent or (effect.needs_running and isinstance(outcome, Accepted))
             if position in shown and not needs_own_answer:

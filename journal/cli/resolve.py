@@ -49,6 +49,15 @@ def resolve(
     prefix: Annotated[
         str | None, typer.Option("--prefix", metavar="KEY", help="Select only keys with this prefix.")
     ] = None,
+    error: Annotated[
+        str, typer.Option("--error", metavar="TEXT", help="Select only effects whose cause has this text.")
+    ] = "",
+    group: Annotated[
+        str | None, typer.Option("--group", metavar="ID", help="Select only one group that `journal status` shows.")
+    ] = None,
+    failed: Annotated[
+        bool, typer.Option("--failed", help="With `--all`: select the permanent failures that have parked a job.")
+    ] = False,
     accepted: Annotated[
         str | None,
         typer.Option(
@@ -80,26 +89,30 @@ def resolve(
 ) -> None:
     """Record whether uncertain effects happened, after you have checked with the provider.
 
-    Without an ID or `--all`, the command asks you about each uncertain effect. Otherwise, pass an outcome and
-    `--reason`; this asks for confirmation on a terminal. `--all` first prints the effects. It never selects one that
-    `journal retry` would continue.
+    Without an outcome, the command asks you about the effect with the ID, or about each uncertain effect. An outcome
+    needs `--reason`, and an ID or `--all`; this asks for confirmation on a terminal. `--all` first prints the effects.
+    It never selects one that `journal retry` would continue.
+
+    `--all --failed --not-performed` repeats permanent failures, such as those of an expired API key, unless the handler
+    has acted on them. If they have several causes, select one with `--group` or `--error`.
 
     If a result has the wrong type and parks its job, resolve the effect again with `--accepted` to correct it.
 
     Exits with 1 if no effect matches, or if some were skipped because they changed, were sent again or are running.
     """
     has_outcome = accepted is not None or uncertain or not_performed is not None
-    has_target = every or target is not None
-    if target is not None and (every or prefix):
-        common.fail("an ID cannot be combined with --all or --prefix")
+    if target is not None and (every or prefix or error or group):
+        common.fail("an ID cannot be combined with --all or --prefix, or with --error or --group")
     if every and name is None:
         common.fail("--all needs --name with one effect function; `journal status` lists them")
-    if (has_outcome and not has_target) or (target is None and position is not None):
+    if target is None and ((has_outcome and not every) or position is not None):
         common.fail("an outcome needs an ID or --all, and --at needs an ID")
     if resend and not_performed is None:
         common.fail("--resend needs --not-performed")
+    if failed and (not every or accepted is not None or uncertain or resend):
+        common.fail("--failed needs --all and --not-performed, and takes no other outcome and no --resend")
     outcome = None
-    if has_outcome or (has_target and not dry_run):
+    if has_outcome or ((every or position is not None) and not dry_run):
         outcome = _parse_outcome(accepted, uncertain=uncertain, not_performed=not_performed)
         if not (reason or dry_run):
             common.fail("missing option '--reason'; state how you determined the outcome")
@@ -107,12 +120,12 @@ def resolve(
         if target is not None:
             effects = selected = [_find(admin, target, name, outcome, resend, position)]
         else:
-            selected = admin.attention(name=name, prefix=common.parse_prefix(admin.journal, prefix), limit=None)
+            selected = _select(admin, name=name, prefix=prefix, group=group, error=error, failed=failed)
+            if failed and outcome is not None and not error:
+                _require_one_cause(selected)
             effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
-        if not selected:
-            common.fail("no uncertain effect matches; see `journal status`", common.EXIT_FOUND)
         if dry_run or every:
-            common.print_list(effects, effect_row, as_json)
+            common.print_list(effects, lambda effect: effect_row(effect) | {"cause": effect.cause}, as_json)
         if dry_run:
             return
         skipped = len(selected) - len(effects)
@@ -124,12 +137,33 @@ def resolve(
         elif effects:
             _confirm(effects, outcome, resend)
             shown = [effect.record.position for effect in effects]
-            applied = admin.resolve_all(name or "", shown, outcome, actor=actor, reason=reason or "", resend=resend)
+            applied = admin.resolve_all(
+                name or "", shown, outcome, actor=actor, reason=reason or "", resend=resend, failed=failed
+            )
             skipped += applied.skipped
             text = f"resolved {common.format_count(applied.changed, 'effect')}"
             common.print_report(text, as_json, changed=applied.changed, skipped=skipped)
     if skipped:
         common.fail(f"skipped {common.format_count(skipped, 'effect')}; see `journal status`", common.EXIT_FOUND)
+
+
+def _select(
+    admin: Admin, *, name: str | None, prefix: str | None, group: str | None, error: str, failed: bool
+) -> list[EffectDetail]:
+    """Return the effects that match the filters, and exit if there are none."""
+    start = common.parse_prefix(admin.journal, prefix)
+    listed = admin.attention(name=name, prefix=start, group=group, failed=failed, limit=None)
+    selected = [effect for effect in listed if error.casefold() in (effect.cause or "").casefold()]
+    if not selected:
+        common.fail(f"no {'failed' if failed else 'uncertain'} effect matches; see `journal status`", common.EXIT_FOUND)
+    return selected
+
+
+def _require_one_cause(effects: list[EffectDetail]) -> None:
+    if len({effect.group for effect in effects}) > 1:
+        common.fail(
+            "the failures have several causes or handlers; select one from `journal status` with --group or --error"
+        )
 
 
 def _find(
@@ -217,7 +251,7 @@ def _ask(admin: Admin, effect: EffectDetail, reason: str | None) -> tuple[Outcom
     common.warn(f"{_describe(effect)}, since {common.format_time(record.last_at)}{remark(effect)}")
     for label, value in (
         ("input", effect.arguments or effect.operation),
-        ("error", record.error),
+        ("error", effect.cause),
         ("result", record.proof),
     ):
         if value is not None:

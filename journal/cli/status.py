@@ -44,7 +44,7 @@ def status(
     """Show what is wrong, the backlog, the consumers, the schedules and the workers.
 
     "Fix and retry" groups the parked jobs by their error. "Check the provider" groups the uncertain effects by their
-    function. Each group ends with the command to run.
+    function and cause. Each group ends with the command to run.
 
     Exits with 1 if something needs an operator: a job is parked; a consumer is stuck; an effect is uncertain or happened
     twice; the journal refused a submission from your own transaction (an outbox entry); a restore is not confirmed; the
@@ -66,7 +66,7 @@ def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -
     common.print_line(
         "An operator is needed." if current.needs_operator else "Nothing is waiting for an operator's decision."
     )
-    for line in _notices(current, limit):
+    for line in _notices(current, path, limit):
         common.print_line(line)
     cursors = sorted(current.cursors, key=lambda each: (not each.is_stuck, -each.lag_seconds))
     for cursor in [each for each in cursors if each.reason][:limit]:
@@ -93,13 +93,17 @@ def _print_status(admin: Admin, current: Status, path: str, limit: int | None) -
     _print_table(current.workers, partial(_worker_row, limit and _WORKER_JOBS_MAX), limit)
 
 
-def _notices(current: Status, limit: int | None) -> Iterator[str]:
+def _notices(current: Status, path: str, limit: int | None) -> Iterator[str]:
     for name in [each.name for each in current.schedules if each.is_ahead][:limit]:
-        yield f"Schedule {name!r} has run ahead of the clock. If the clock is right, run `journal resume handler {name}`."
+        yield (
+            f"Schedule {name!r} has run ahead of the clock. If the clock is right, run "
+            f"`journal resume {path} --reason 'clock is right' -- handler {shlex.quote(name)}`."
+        )
     for schedule in [each for each in current.schedules if each.blocked_by][:limit]:
         yield (
             f"Schedule {schedule.name!r} is held up by a job from the future. If the clock is right, run "
-            f"`journal cancel {schedule.blocked_by} --handler {schedule.name}`."
+            f"`journal cancel {path} {shlex.quote(common.format_key(schedule.blocked_by or ''))} "
+            f"--handler {shlex.quote(schedule.name)} --reason 'clock is right'`."
         )
     if current.is_full:
         yield "The journal is full, and accepts no new work. Free disk space, or raise max_size."
@@ -141,8 +145,8 @@ def _print_cursor(cursor: CursorStatus, path: str) -> None:
         common.print_line(f"    Event {cursor.op_id!r} of stream {cursor.stream!r}, at position {cursor.position}")
     common.print_line(f"    {cursor.advice}")
     if cursor.key is not None and cursor.reason != "skipped":  # A skipped effect may have no record.
-        command = f"resolve {path} --prefix" if cursor.reason == "uncertain" else f"show {path}"
-        common.print_line(f"    journal {command} {shlex.quote(common.format_key(cursor.key))}")
+        command = "resolve" if cursor.reason == "uncertain" else "show"
+        common.print_line(f"    journal {command} {path} {shlex.quote(common.format_key(cursor.key))}")
 
 
 def _cursor_row(cursor: CursorStatus) -> common.Row:
@@ -167,22 +171,39 @@ def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> N
         _print_error(group.error)
         if group.reason in ("diverged", "uncertain"):  # A plain retry would park these again.
             common.print_line(f"    journal show {path} {example}")
+        elif group.repeatable:
+            _print_repeatable(group, path)
         elif group.status == "parked":
             common.print_line(f"    journal retry {path} --all --group {group.id} --reason fixed")
     _print_omitted(len(groups), limit)
 
 
+def _print_repeatable(group: FailureGroup, path: str) -> None:
+    selection, name = f"{path} --all --group {group.id}", shlex.quote(group.effect or "")
+    for line in (
+        f"Only if you have fixed the cause, send {common.format_count(group.repeatable, 'failed call')} again:",
+        f"journal resolve {selection} --name {name} --failed --not-performed refused --reason fixed",
+        "If the failure is final, like a declined card, give up (or catch it in the handler, deploy and retry):",
+        f"journal cancel {selection} --reason refused",
+    ):
+        common.print_line(f"    {line}")
+
+
 def _print_uncertain(effects: list[EffectDetail], path: str, limit: int | None) -> None:
-    for name in dict.fromkeys(effect.name for effect in effects):
-        group = [effect for effect in effects if effect.name == name]
+    names = {effect.group: effect.name for effect in effects}
+    for group_id, name in list(names.items())[:limit]:
+        group = [effect for effect in effects if effect.group == group_id]
         common.print_line(f"  {common.format_count(len(group), 'call')} of {name or 'the event journal'}")
-        _print_error(group[0].record.error or "No error was recorded.")
+        _print_error(group[0].cause or "No error was recorded.")
         for effect in group[:limit]:
             common.print_line(
                 f"      {common.format_key(effect.op_id) if effect.op_id else 'no job'}  {effect.call}{remark(effect)}"
             )
         _print_omitted(len(group), limit, "      ")
-        common.print_line(f"    journal resolve {path}{f' --name {shlex.quote(name)}' if name else ''}")
+        common.print_line(
+            f"    journal resolve {path}{f' --name {shlex.quote(name)}' if name else ''} --group {group_id}"
+        )
+    _print_omitted(len(names), limit)
 
 
 def _print_error(error: str) -> None:

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from journal import App
-from journal._core.reports.failures import mask_varying
+from journal._core.reports.causes import mask_varying
 from journal.app.worker.process import stop_signals
 from journal.cli.common import (
     AsJson,

@@ -120,8 +120,10 @@ def resolve(sent: Submitted) -> str:
 def resolve_selected(sent: Submitted) -> str:
     """Record one outcome for the checked effects of one function."""
     outcome = _chosen_outcome(sent, sent.choice("accepted", "resend", "not-performed"))
-    applied = sent.admin.resolve_all(fields.required(sent.query, "name"), sent.selection(int), **outcome, **sent.by)
-    return _report(applied, "/effects", {"done": "bulk-resolve"})
+    applied = sent.admin.resolve_all(
+        fields.required(sent.query, "name"), sent.selection(int), failed="failed" in sent.query, **outcome, **sent.by
+    )
+    return _report(applied, "/" if "failed" in sent.query else "/effects", {"done": "bulk-resolve"})
 
 
 def _chosen_outcome(sent: Submitted, action: str) -> dict[str, Any]:

@@ -86,7 +86,13 @@ def effects(admin: Admin, query: Fields, _status: Status) -> Values:
     if "all" in query:
         found = _details(admin, admin.journal.effects(after=after, limit=_PAGE_ROWS + 1))
     else:
-        found = admin.attention(name=query.get("name"), after=after, limit=_PAGE_ROWS + 1)
+        found = admin.attention(
+            name=query.get("name"),
+            group=query.get("group"),
+            failed="failed" in query,
+            after=after,
+            limit=_PAGE_ROWS + 1,
+        )
     following = to_json(found[-2].record.key) if found[_PAGE_ROWS:] else None
     return {"duplicates": [], "effects": found[:_PAGE_ROWS], "after": following}
 
@@ -193,7 +199,7 @@ def _search_effects(admin: Admin, query: Fields, text: str, *, has_attention: bo
     found = [
         each
         for each in (admin.attention(limit=_SEARCHED_EFFECTS_MAX) if has_attention else ())
-        if text.casefold() in to_json([each.record.key, each.record.error, each.arguments, each.operation]).casefold()
+        if text.casefold() in to_json([each.record.key, each.cause, each.arguments, each.operation]).casefold()
     ]
     prefixes: list[journal.Key] = [text, (text,)]
     with contextlib.suppress(ValueError):

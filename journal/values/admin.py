@@ -54,6 +54,7 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
     """Parked or retrying jobs that failed in the same way, as `Admin.failures` returns them.
 
     They have the same handler, status, reason and effect, and their errors differ only in IDs and numbers.
+    Permanent failures of an effect also have the same status or error code, such as 401.
 
     Attributes:
         id: Pass it as `group=` to `Admin.jobs` or `Admin.preview` to select these jobs.
@@ -65,6 +66,8 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
         since: The earliest time at which one of the jobs got its current status, in nanoseconds since the Unix epoch.
         count: The number of jobs.
         example: The ID of the oldest of the jobs.
+        repeatable: The number of permanent failures that have parked these jobs, and that no handler has acted on. A
+            retry does not repeat them; see the `failed` argument of `Admin.attention`.
     """
 
     id: str
@@ -76,6 +79,7 @@ class FailureGroup(msgspec.Struct, _Response, frozen=True):
     error: str
     example: str
     since: int
+    repeatable: int
 
 
 class Preview(msgspec.Struct, _Response, frozen=True):
@@ -173,6 +177,10 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
             Resolving it as `Accepted` would count it as done without running it.
         was_resent: Whether it was attempted again after an operator's answer, and needs a new one. An earlier check of
             the provider says nothing about that attempt.
+        cause: Why the effect is in its state: its error, an operator's reason, or that its attempt was interrupted. It is
+            `None` if the effect is running or has succeeded by itself.
+        group: An ID that the effects with the same function and cause share. For a permanent failure that holds a job, it
+            is that job's `FailureGroup.id`.
     """
 
     record: EffectRecord
@@ -190,6 +198,8 @@ class EffectDetail(msgspec.Struct, _Response, frozen=True):
     can_resend: bool
     is_resend_due: bool
     worker: str | None
+    cause: str | None
+    group: str
 
 
 class Duplicate(msgspec.Struct, _Response, frozen=True):

@@ -61,7 +61,7 @@ def test_calls_are_shown_and_found_by_function_and_arguments(collector: Collecto
 def test_outage_is_one_group_that_one_command_retries(collector: Collector, command: Command) -> None:
     collector.park("in-1", "in-2", "in-3")
     collector.park("lost", failure=TimeoutError)
-    (group,) = re.findall(r"--group (\w+)", command("status", 1).stdout)
+    (group,) = re.findall(r"--all --group (\w+)", command("status", 1).stdout)
     assert json.loads(command("status --json", 1).stdout)["failures"][0]["id"] == group
     assert command("show in-1").stdout.count("in request_payment") == 1
 

@@ -3,6 +3,7 @@
     overview      the state of the whole journal, for `Admin.status`
     flow_control  the state of limits and schedules
     failures      the unfinished jobs that have an error, grouped by its cause
+    causes        why a job or an effect has stopped, and which of them have the same cause
     search        the jobs that match some filters, also for `App.jobs`
     details       one job or effect, and the effects that need an operator
     browsing      pages of streams and events, which only the web interface reads, and `Admin` does not offer

@@ -13,6 +13,7 @@ from journal._codec.keys import decode_key
 from journal._core.consumers import lag, ownership
 from journal._core.effects import ledger
 from journal._core.log import cursors, reading, restores, streams
+from journal._core.reports.causes import cause_of
 from journal._format import records
 from journal.values import Committed
 from journal.values.admin import CursorStatus
@@ -123,10 +124,8 @@ def _with_failure(reader: _store.Reader, status: CursorStatus, failure: records.
     record = ledger.record_of(state)
     if failure.reason == "uncertain" and (record is None or record.phase != "uncertain" or record.via == "resolve"):
         return replace(status, key=key, reason="resolved")
-    error = (record.error or record.reason) if record else None
-    if not error and state and (previous := _store.superseded(state.position, state.record)):
-        # The event that makes an effect uncertain does not repeat the error of the attempt.
-        error = getattr(reader.read_records([previous])[0].record, "error", None)
+    is_running = status.is_running or failure.reason == "in_flight"
+    error = cause_of(reader, state, is_running=is_running) if state and record else None
     error = error or f"The consumer has stopped at an effect ({failure.reason})."
     is_stuck = failure.is_stuck or failure.reason == "uncertain"
     return replace(status, error=error, is_stuck=is_stuck, key=key, reason=failure.reason)

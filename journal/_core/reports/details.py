@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from itertools import chain, islice
 from operator import attrgetter
@@ -13,7 +13,7 @@ from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefi
 from journal._codec.payloads import decode_json
 from journal._codec.text import format_call, format_key
 from journal._core import tombstones
-from journal._core.effects.ledger import may_have_happened, read_state, record_of
+from journal._core.effects.ledger import NEVER_RAN, is_permanent, may_have_happened, read_state, record_of
 from journal._core.effects.reading import read_current_events
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
@@ -22,14 +22,17 @@ from journal._core.jobs.model import publications, reading as job_reading
 from journal._core.jobs.model.reading import info_of
 from journal._core.log.streams import read_stream
 from journal._core.removal import needed
+from journal._core.reports.causes import cause_of, effect_group, group_of
+from journal._core.reports.cursors import cursor_statuses
 from journal._core.reports.log_entries import log_entry
-from journal._core.validation import check_limit
+from journal._core.validation import check_bool, check_limit
 from journal._format import job_index as keys
 from journal._format.job_index import EVENTS, JOBS, Topic
 from journal._format.records import (
     ACCEPTED,
     ERASED,
     FAILED,
+    IDEMPOTENT,
     INTENT,
     STATUSES,
     UNCERTAIN,
@@ -56,7 +59,7 @@ from journal._store import (
 )
 from journal.errors import JobNotFoundError
 from journal.values import LogEntry
-from journal.values.admin import Call, Duplicate, EffectDetail, JobDetail, Traceback
+from journal.values.admin import Call, CursorStatus, Duplicate, EffectDetail, JobDetail, Traceback
 
 _AWAITED_JOBS_MAX: Final = 20
 """The maximum number of jobs shown for one wait. `wait_all` may have any number of sources."""
@@ -64,18 +67,41 @@ _CALLERS_MAX: Final = 20
 """The maximum number of jobs shown for one effect. Any number of jobs may share a key."""
 
 
-def attention(store: Store, *, prefix: Any, name: str | None, after: Any, limit: Any) -> list[EffectDetail]:
+def attention(
+    store: Store, *, prefix: Any, name: str | None, group: str | None, failed: bool, after: Any, limit: Any
+) -> list[EffectDetail]:
     """Return the effects that need an operator. See `Admin.attention`."""
     limit = check_limit(limit)
     start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
-    states = sorted(needing_attention(store)[0], key=lambda state: state.record.key)
+    check_bool(failed, "failed")
+    states = repeatable_failures(store, _blocked_jobs(store)) if failed else needing_attention(store)[0]
+    states.sort(key=lambda state: state.record.key)
     found = (effect_detail(store, row) for row in states if row.record.key > last and has_prefix(row.record.key, start))
-    return list(islice((effect for effect in found if name in (None, effect.name)), limit))
+    return list(
+        islice((effect for effect in found if name in (None, effect.name) and group in (None, effect.group)), limit)
+    )
+
+
+def _blocked_jobs(reader: Reader) -> list[JobRecord]:
+    return [row.record for row in checked(scan_all(reader, keys.WAITERS + Topic.RESOLUTION))]
+
+
+def repeatable_failures(reader: Reader, jobs: Iterable[JobRecord]) -> list[Row[EffectEntry]]:
+    """Return the permanent failures that have parked one of the jobs, and that no handler has acted on."""
+    effect_keys = {job.effect for job in jobs if job.effect and (job.status, job.reason) == ("parked", "error")}
+    states = [row for row in job_reading.read_effects(reader, list(effect_keys)) if row and is_permanent(row.record)]
+    return [state for state, calls, _ in _callers(reader, states) if not _was_acted_on(reader, state, calls)]
+
+
+def _was_acted_on(reader: Reader, state: Row[EffectEntry], calls: list[CallRecord]) -> bool:
+    if len(calls) >= _CALLERS_MAX:
+        calls = [row.record for row in job_reading.read_callers(reader, "effect", state.record.key)]
+    return any(call.seen_outcome for call in calls)
 
 
 def needing_attention(store: Store) -> tuple[list[Row[EffectEntry]], list[JobRecord]]:
     """Return the states of the effects that an operator has to resolve, and the parked jobs that wait for them."""
-    blocked = [row.record for row in checked(scan_all(store, keys.WAITERS + Topic.RESOLUTION))]
+    blocked = _blocked_jobs(store)
     # An outage leaves many of these, so their callers are not read.
     continued = {job.effect for job in blocked if needed.will_continue(job)}
     is_alive = cache(partial(job_reading.is_alive, store))
@@ -87,11 +113,22 @@ def needing_attention(store: Store) -> tuple[list[Row[EffectEntry]], list[JobRec
         elif entry.key not in continued and not (entry.phase is INTENT and is_alive(entry.owner)):
             undecided.append(state)
     has_worker = bool(undecided and job_reading.read_workers(store))
+    cursors = cache(partial(cursor_statuses, store, now=0))  # Only the lag depends on the time.
     for state, calls, jobs in _callers(store, undecided):
-        if needed.needs_operator(state, calls, jobs, has_worker=has_worker):
+        if needed.needs_operator(state, calls, jobs, has_worker=has_worker) and not _is_retried(state.record, cursors):
             found.append(state)
     listed = {state.record.key for state in found}
     return found, [job for job in blocked if job.status == "parked" and job.effect in listed]
+
+
+def _is_retried(entry: EffectEntry, cursors: Callable[[], list[CursorStatus]]) -> bool:
+    """Return whether a failed idempotent effect holds a consumer, which repeats it without an operator."""
+    if entry.phase is not FAILED or entry.guarantee is not IDEMPOTENT or entry.reason in NEVER_RAN:
+        return False
+    return any(
+        each.key == decode_key(entry.key) or (each.name == entry.consumer and each.cursor < entry.operation)
+        for each in cursors()
+    )
 
 
 def _needing_correction(reader: Reader, blocked: list[JobRecord]) -> Iterator[Row]:
@@ -130,9 +167,14 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
     operation: Any = _read_operation(store, position or operation_in_key(store, state.record.key))
     held = [job for job in jobs if job.record.effect == state.record.key]
     arguments = next((decode_json(call.arguments) for call in calls if call.arguments), None)
+    name = calls[0].name if calls else None
+    worker = _worker_of(store, state.record, jobs)
+    cause = cause_of(store, state, is_running=worker is not None)
+    own = {value for job in jobs for value in (job.record.op_id, *dict(job.record.labels).values())}
+    group = group_of(held[0].record) if held and is_permanent(state.record) else effect_group(name, cause or "", own)
     return EffectDetail(
         record=record,
-        name=calls[0].name if calls else None,
+        name=name,
         arguments=arguments,
         call=format_call(calls[0].name, arguments) if calls else format_key(record.key),
         may_have_happened=may_have_happened(state.record),
@@ -145,12 +187,14 @@ def effect_detail(store: Store, state: Row) -> EffectDetail:
         operation=operation and decode_json(operation.record.payload or b"null"),
         can_resend=record.phase != "accepted" and (is_repeated_by_job(held, calls) or any(map(is_resendable, calls))),
         is_resend_due=any(is_resend_due(call, state) for call in calls),
-        worker=_worker_of(store, state.record, jobs),
+        worker=worker,
+        cause=cause,
+        group=group,
     )
 
 
 def _was_resent(reader: Reader, state: Row[EffectEntry]) -> bool:
-    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE:
+    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
         return False
     events = (row.record for row in read_current_events(reader, state.record.key, read_state))
     return any(event.via is VIA_RESOLVE and event.phase is FAILED for event in events)

@@ -20,7 +20,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.reading import JobName, first_rows, observed_info
 from journal._core.jobs.queue.intake import check_labels
 from journal._core.log.streams import read_epoch
-from journal._core.reports.failures import GROUP_ID, group_of
+from journal._core.reports.causes import GROUP_ID, group_of
 from journal._core.validation import check_choice, check_int
 from journal._format import job_index as keys
 from journal._format.records import STATUSES, UNFINISHED, HandlerRow, JobRecord, JobStatus, Labels, TombstoneRecord

@@ -23,6 +23,7 @@ from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, POISON, mounted
 from tests.support.browser import serve
+from tests.support.checkout import Checkout
 from tests.support.incident import Outage
 from tests.support.shop import Shop
 
@@ -292,6 +293,36 @@ def test_outage_is_cleared_with_two_forms(page: Page, tmp_path: Path) -> None:
         expect(page.get_by_role("status")).to_contain_text("Resolved 24 effects.")
         outage.assert_cleared()
     assert len(posts) == 2
+
+
+def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tmp_path: Path) -> None:
+    shop = Checkout(tmp_path)
+    with contextlib.closing(shop.app), mounted(shop.app, allow_writes=True) as client:
+
+        def open_group(cause: str, link: str) -> None:
+            page.goto(str(client.base_url))
+            page.locator("#attention .row", has_text=cause).get_by_role("link", name=link, exact=True).click()
+
+        shop.cause_incident()
+        open_group("connection refused", "Resolve")
+        submit_selection(page, "Resolve selected", choice="They did not happen: resend")
+        expect(page.get_by_role("status")).to_contain_text("Resolved 3 effects.")
+
+        open_group("was interrupted", "Resolve")
+        page.get_by_label("They happened").check()
+        page.get_by_label("Result as JSON").fill("null")
+        submit_selection(page, "Resolve selected")
+        expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+
+        open_group("HTTP 401", "Send again")
+        submit_selection(page, "Send selected again")
+        expect(page.get_by_role("status")).to_contain_text("Resolved 20 effects.")
+
+        open_group("HTTP 402", "Cancel")
+        page.get_by_label("Reason").fill("declined")
+        page.get_by_role("button", name="Cancel 2 jobs").click()
+        expect(page.get_by_role("status")).to_contain_text("Cancelled 2 jobs.")
+        shop.assert_cleared()
 
 
 def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path) -> None:

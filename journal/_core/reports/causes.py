@@ -1,0 +1,71 @@
+"""Why a job or an effect has stopped, and which of them have the same cause."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from journal._codec.keys import decode_key
+from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, EffectEntry, JobRecord
+from journal._store import Reader, Row, digest, encode, superseded
+
+GROUP_ID: Final = re.compile(r"[0-9a-f]{10}")
+
+_WORD: Final = re.compile(r"[\w@.+-]+")
+_VARYING: Final = re.compile(r"[\d@]|_[a-z]*[A-Z][A-Z]*[a-z]")
+"""Marks a word as a number, an address or an ID such as `req_xKqTfb`."""
+_CODE: Final = re.compile(r"(?<![\w/.-])[45]\d\d\b|(?:(?i:code|errno|error|status)\W{1,4}|\b[A-Z]\w+: )[A-Z]*\d{1,6}\b")
+"""A status or error code. It may be all that distinguishes an expired API key from a declined card."""
+
+
+def cause_of(reader: Reader, state: Row[EffectEntry], *, is_running: bool) -> str | None:
+    """Return why an effect is in its state, or `None` if it is running or has succeeded by itself."""
+    entry = state.record
+    if entry.phase is INTENT and is_running:
+        return None
+    if entry.error or entry.phase in (ACCEPTED, FAILED) or entry.via is VIA_RESOLVE:
+        return entry.error or entry.reason
+    error = None
+    if entry.phase is UNCERTAIN and (previous := superseded(state.position, entry)):
+        # Outside a job, the event that makes an effect uncertain does not repeat the error of the attempt.
+        error = getattr(reader.read_records([previous])[0].record, "error", None)
+    return error or "The attempt was interrupted"
+
+
+def effect_group(name: str | None, cause: str, own: set[str]) -> str:
+    """Return the ID that the effects of one function with one cause share. `own` is as in `mask_varying`."""
+    return _group_id(cause, own, name, _CODE.findall(cause))
+
+
+def group_of(job: JobRecord) -> str:
+    """Return the `FailureGroup.id` of a job that has an error."""
+    text = (job.error or "").replace(f"job {job.op_id!r}", "job *")
+    if job.effect:
+        text = text.replace(repr(decode_key(job.effect)), "*")
+    own = {job.op_id, *(value for _, value in job.labels)}
+    # A retry is safe whatever the code is, but repeating a permanent failure is not.
+    codes = _CODE.findall(text) if job.effect and job.reason == "error" else []
+    return _group_id(text, own, job.handler, job.status, job.reason, effect_name(job), codes)
+
+
+def _group_id(text: str, own: set[str], *shared: object) -> str:
+    kind = re.split(r"\W", text, maxsplit=1)[0]  # The name of a type may have digits.
+    return digest(encode((*shared, kind, mask_varying(text, own)))).hex()[:10]
+
+
+def mask_varying(text: str, own: set[str]) -> str:
+    """Replace the words of an error that differ between jobs with the same problem: numbers, IDs and those in `own`."""
+
+    def mask(word: re.Match[str]) -> str:
+        return "*" if word[0].rstrip(".") in own or _VARYING.search(word[0]) else word[0]
+
+    return _WORD.sub(mask, text)
+
+
+def effect_name(job: JobRecord) -> str | None:
+    """Return the name in the key of the effect that stopped a job. A low-level effect's key may have none."""
+    key = decode_key(job.effect) if job.effect else None
+    match key:
+        case (job.handler, job.epoch, job.op_id, str(name), *_) | (str(name), *_):
+            return name
+    return None
