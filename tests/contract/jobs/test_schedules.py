@@ -510,6 +510,25 @@ def test_daily_schedule_that_is_moved_runs_once_on_each_day(
     assert [at.day for at in site.done] == [1, 2]
 
 
+@pytest.mark.parametrize(
+    "old,new,expected",
+    [
+        (("0 17 * * *", "UTC"), ("0 3 * * *", "Asia/Tokyo"), ["01 17", "02 17", "03 18"]),
+        (("0 3 * * *", "Asia/Tokyo"), ("0 17 * * *", "UTC"), ["01 18", "02 18", "03 17"]),
+        (("0 2 * * *", "UTC"), ("0 2 * * *", "America/New_York"), ["01 02", "02 02", "03 07", "04 07"]),
+        (("0 17 * * SUN", "UTC"), ("0 3 * * SUN", "Asia/Tokyo"), ["03 18"]),
+    ],
+)
+def test_schedule_that_moves_to_a_zone_with_another_date_continues_with_the_nearest_tick(
+    site: Site, old: tuple[str, str], new: tuple[str, str], expected: list[str]
+) -> None:
+    for when, timezone in (old, new):
+        site.deploy()
+        schedule(site, when, timezone=timezone)
+        site.run(until=44 * HOUR)
+    assert [f"{at.astimezone(UTC):%d %H}" for at in site.done] == expected
+
+
 def test_tick_is_added_between_two_jobs_of_a_backlog(site: Site, app: App) -> None:
     @app.handler
     def work(order: int) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Collection, Container, Iterator
-from datetime import UTC, datetime, time
+from datetime import UTC, date, datetime, time
 from functools import partial
 from itertools import islice, takewhile
 from typing import Any, Final
@@ -217,11 +217,22 @@ def _start_after_change(saved: ScheduleRecord, spec: ScheduleSpec, now: int) -> 
     next_tick = next(ticks_after(old, done_until(saved, now)), TIME_MAX)
     days = _days_if_once_a_day(old)
     is_daily = days is not None and days == _days_if_once_a_day(spec) and next_tick < TIME_MAX
-    if is_daily and next(ticks_after(spec, next_tick - 1), None) != next_tick:
-        # Only the time of day has moved, so each date keeps exactly one tick.
-        midnight = datetime.combine(_moment(next_tick).astimezone(old.zone).date(), time(), spec.zone)
-        return int(midnight.timestamp()) * _SECOND - 1
-    return min(next_tick - 1, now)
+    if not is_daily or next(ticks_after(spec, next_tick - 1), None) == next_tick:
+        return min(next_tick - 1, now)
+    # Only the time of day has moved, so each date keeps exactly one tick.
+    midnight = datetime.combine(_date(next_tick, old), time(), spec.zone)
+    start = int(midnight.timestamp()) * _SECOND - 1
+    moved_tick = next(ticks_after(spec, start), next_tick)
+    if all(_date(tick, old) == _date(tick, spec) for tick in (next_tick, moved_tick)):
+        return start
+    # The zones disagree about the date, so the nearest tick replaces the old one.
+    distance = abs(moved_tick - next_tick)
+    nearby = _due_ticks(spec, next_tick - distance, next_tick + distance)
+    return min([moved_tick, *nearby], key=lambda tick: abs(tick - next_tick)) - 1
+
+
+def _date(tick: int, spec: ScheduleSpec) -> date:
+    return _moment(tick).astimezone(spec.zone).date()
 
 
 def _days_if_once_a_day(spec: ScheduleSpec) -> list[str] | None:
