@@ -131,6 +131,8 @@ class LaneKind(IntEnum):
     """A worker runs only one of these at a time."""
     ISOLATED = 4
     """These run alone."""
+    COUNTED = 5
+    """The handler's rate does not hold these back. See `JobRecord.is_counted`."""
 
 
 def name_key(name: str) -> bytes:
@@ -256,6 +258,8 @@ def lane_kind(job: JobRecord) -> LaneKind:
         return LaneKind.ISOLATED
     if job.deaths >= DEATHS_OF_SUSPECT:
         return LaneKind.SUSPECT
+    if job.is_counted:
+        return LaneKind.COUNTED
     return LaneKind.NEW if job.is_new else LaneKind.RESUMED
 
 

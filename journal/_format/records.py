@@ -397,6 +397,9 @@ class JobRecord(Stored, frozen=True, tag=7):
         cleans_up: Whether the handler that last claimed the job has `cleanup=`.
         cancellation: Set once such a job has been asked to clean up.
         forces_children: Whether `cancels_children` stops the descendants without letting them clean up.
+        handler_counts: From a wait for a limit until the next claim, the counts of the handler's limits that it needs.
+        is_counted: Whether the next execution continues one that the handler's rate has counted and a call's limit has
+            delayed. The rate does not apply to it.
     """
 
     handler: str
@@ -456,6 +459,8 @@ class JobRecord(Stored, frozen=True, tag=7):
     forces_children: bool = False
     debounced_after: int = 0
     yields_for: int = 0
+    handler_counts: tuple[bytes, ...] = ()
+    is_counted: bool = False
 
 
 class CallRecord(Stored, frozen=True, tag=8):
@@ -651,6 +656,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
         has_waiters: Whether jobs may be waiting for the count.
         check_at: When a worker has to wake such jobs or remove expired entries.
         nested_waits: Written only by version 0.4, and ignored.
+        common_counts: The other counts that all the jobs in line are known to need.
     """
 
     count: bytes
@@ -666,6 +672,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
     has_waiters: bool = False
     check_at: int | None = None
     nested_waits: tuple[tuple[int, int, bytes], ...] = ()
+    common_counts: tuple[bytes, ...] = ()
 
 
 AppRecord = (

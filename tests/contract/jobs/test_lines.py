@@ -152,7 +152,7 @@ def test_jobs_leave_the_line_after_by_has_changed(site: Site, old_by: Any, start
     assert site.done == [("a", 0), ("b", start), ("c", start), ("d", start)]
 
 
-def test_job_keeps_its_place_for_a_call_while_it_waits_for_its_handler(site: Site, app: App) -> None:
+def test_job_keeps_its_place_for_a_call_if_its_handlers_rate_is_used_up(site: Site, app: App) -> None:
     send, other = service(site, app, "other", rate=(1, 10))
 
     @app.handler(limit=app.limit("customers", rate=(2, 15)).by(lambda order: "ann"))
@@ -166,7 +166,7 @@ def test_job_keeps_its_place_for_a_call_while_it_waits_for_its_handler(site: Sit
     submit(other, "new 1", "new 2", "new 3")
     site.run()
 
-    assert site.done == [("first", 0), ("new 1", 10), ("old", 20), ("new 2", 30), ("new 3", 40)]
+    assert site.done == [("first", 0), ("old", 10), ("new 1", 20), ("new 2", 30), ("new 3", 40)]
 
 
 @pytest.mark.parametrize("kind", ["effect", "step"])
@@ -230,7 +230,7 @@ def test_priority_orders_the_line_of_a_call_with_two_limits(site: Site, app: App
     assert site.done == ["news 1", "reset", "news 2"]
 
 
-def test_jobs_finish_if_their_handlers_rate_delays_them_until_their_room_has_expired(site: Site, app: App) -> None:
+def test_jobs_finish_in_order_under_rates_on_their_handler_and_its_effect(site: Site, app: App) -> None:
     @app.effect(limit=app.limit("provider", rate=(1, 20)))
     def send(order: str) -> None:
         site.done.append(order)
@@ -242,3 +242,74 @@ def test_jobs_finish_if_their_handlers_rate_delays_them_until_their_room_has_exp
     submit(work, "1", "2", "3", "4")
     fast_forward(app, site.clock, until=600)
     assert site.done == ["1", "2", "3", "4"]
+
+
+@pytest.mark.parametrize("is_by_value", [False, True])
+def test_wait_for_a_call_does_not_use_up_the_rate_of_its_handler(site: Site, app: App, is_by_value: bool) -> None:
+    send, urgent = service(site, app, "urgent")
+    gentle = app.limit("gentle", rate=(3, 3600))
+
+    @app.handler(limit=gentle.by(lambda order: order[0]) if is_by_value else gentle)
+    def bulk(order: str) -> None:
+        send(order)
+
+    submit(bulk, "b1", "b2", "b3", "b4", "b5")
+    site.recover()
+    submit(urgent, "u")
+    site.run()
+
+    assert site.done == [("b1", 0), ("b2", 1), ("b3", 2), ("u", 3), ("b4", 3600), ("b5", 3601)]
+
+
+def test_jobs_that_wait_for_a_second_limit_leave_the_first_to_others(site: Site, app: App) -> None:
+    api, quota = app.limit("api", rate=(1, 1)), app.limit("quota", rate=(1, 100))
+
+    def note(order: str) -> None:
+        site.done.append((order, seconds(site)))
+
+    export = app.effect(name="export", limit=[api, quota])(note)
+    send = app.effect(name="send", limit=api)(note)
+
+    @app.handler
+    def work(order: str) -> None:
+        if order.startswith("export"):
+            export(order)
+        else:
+            send(order)
+
+    submit(work, "export 1", "export 2", "export 3", "mail")
+    site.run()
+
+    assert site.done == [("export 1", 0), ("mail", 1), ("export 2", 100), ("export 3", 200)]
+
+
+@pytest.mark.parametrize("is_by_value", [False, True])
+def test_jobs_whose_handler_is_full_let_others_pass_and_keep_their_places(
+    site: Site, app: App, is_by_value: bool
+) -> None:
+    one = app.limit("one", concurrency=1)
+    send, urgent = service(site, app, "urgent")
+    has_started, may_end = threading.Event(), threading.Event()
+
+    @app.handler(limit=one.by(lambda order: "ann") if is_by_value else one)
+    def bulk(order: str) -> None:
+        if order == "slow":
+            has_started.set()
+            may_end.wait(TIMEOUT_SECONDS)
+        else:
+            send(order)
+
+    submit(bulk, "b1", "b2", "b3")
+    site.recover()
+    with app.worker(concurrency=2):
+        submit(bulk, "slow")
+        has_started.wait(TIMEOUT_SECONDS)
+        site.clock.advance(0.5)
+        first, second = submit(urgent, "u1", "u2")
+        wait_until(lambda: status(first) == status(second) == LIMITED)
+        site.clock.advance(0.5)
+        first.result(TIMEOUT_SECONDS)
+        may_end.set()
+    site.run()
+
+    assert site.done == [("b1", 0), ("u1", 1), ("b2", 2), ("b3", 3), ("u2", 4)]

@@ -169,10 +169,20 @@ class Flow:
                 if self.limits_calls and name in LIMITED_CALLS and "rate" in self.bounds["provider"]:
                     self.sim.check("provider" in limits, "start was not counted", key)
             elif type(record) is JobRecord and (record.handler, record.status) == ("fulfil", "running"):
-                if self.limits_handler and "rate" in self.bounds["executions"]:
+                if self.limits_handler and "rate" in self.bounds["executions"] and not self._was_delayed(record):
                     self.sim.check("executions" in limits, "start was not counted", record.op_id)
             elif type(record) is OperationRecord and record.stream == TICKS:
                 self._check_tick(record, [row.record.op_id for row in rows if type(row.record) is OperationRecord])
+
+    def _was_delayed(self, job: JobRecord) -> bool:
+        """Return whether a job's last execution ended in line for the limit of a call."""
+        was_delayed = False
+        for record in (row.record for row in self.sim.audit.rows(JobRecord) if row.record.operation == job.operation):
+            if record.status == "running":
+                was_delayed = False
+            elif record.status == "waiting" and record.limited_since:
+                was_delayed = True
+        return was_delayed
 
     def _check_starts(self, row: Row) -> bool:
         """Check a count's rate by the recorded times of all of its starts. Return whether `row` adds a start."""

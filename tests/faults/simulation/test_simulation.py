@@ -8,6 +8,8 @@ from journal._core.effects import ledger
 from journal._core.jobs.limits.limits import LimitState
 from tests.faults.simulation.bugs import CONSUMER_BUGS, EFFECT_BUGS, JOB_BUGS, Bug
 from tests.faults.simulation.composition import campaign
+from tests.faults.simulation.composition.equivalences import check
+from tests.faults.simulation.composition.source import Action, Application, Callee, Event, Handler, Limit, Order
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.jobs import JobSimulation
@@ -58,6 +60,26 @@ def test_generated_applications_break_no_rule(block: int) -> None:
     for seed in range(block, APPLICATIONS, BLOCKS):
         if report := campaign.report(seed):
             pytest.fail(report, pytrace=False)
+
+
+@pytest.mark.parametrize("is_by_customer", [False, True])
+@pytest.mark.parametrize("concurrency,rate", [(1, 0), (0, 3), (1, 3)])
+def test_no_limit_stands_idle_with_limits_on_a_handler_and_its_effect(
+    concurrency: int, rate: int, is_by_customer: bool
+) -> None:
+    limits = Limit("api", rate=1, period=4), Limit("pool", concurrency, rate, 30, is_by_customer)
+    callees = Callee("send", limits=("api",)), Callee("pack", seconds=15)
+    send = (Action("call", "send"),)
+    handlers = (
+        Handler("bulk", send, ("pool",)),
+        Handler("slow", (Action("call", "pack"),), ("pool",)),
+        Handler("urgent", send),
+    )
+    events = []
+    for number, name in enumerate(["bulk", "bulk", "slow", "urgent"]):
+        events += [Event("submit", (name, Order(f"job{number}"))), Event("run", (1,))]
+
+    check(Application(0, limits, callees, handlers, tuple(events), concurrency=2), "plain Python")
 
 
 @pytest.mark.slow(nightly=True)

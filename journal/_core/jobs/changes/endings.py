@@ -122,7 +122,7 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
         elif row.record.cancellation != job.cancellation:
             writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:
-            writes = _suspend(reader, row, ending, at, counts)
+            writes = _suspend(app, reader, row, ending, at, counts)
         return combine([*writes, *counts.writes(), Write(restored_at=ending.restored_at)])
 
     return Decision(decide, merges=True)
@@ -136,7 +136,9 @@ def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:
     return fields
 
 
-def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: LimitStates) -> list[Write]:
+def _suspend(
+    app: AppContext, reader: Reader, row: Row[JobRecord], ending: Ending, at: int, counts: LimitStates
+) -> list[Write]:
     job = row.record
     key, fields = key_of(job), _fields(job, ending)
     if topics.has_changed(reader, key, ending.topics, ending.used_values):
@@ -148,7 +150,10 @@ def _suspend(reader: Reader, row: Row[JobRecord], ending: Ending, at: int, count
         return [change(row, "release", at, awaited_limits=(), **fresh_budgets(job))]
     lines = [topic[1:] for topic in ending.topics if topic.startswith(Topic.LIMIT)]
     for count in counts.load(lines):
-        counts.add_waiter(count, ending.awaited_limits, key)
+        counts.add_waiter(count, ending.awaited_limits, key, job.counts)
+    if any(keys.split_count_key(line)[0] for line in lines):  # A `RetryAfter` without a limit has a line too.
+        has_rate = any(app.limits[use.name].rate for use in app.handlers[job.handler].limits)
+        fields.update(handler_counts=job.counts, is_counted=has_rate)
     writes = [topics.watch(ending.topics)]
     if _gives_way(job, ending):
         fields["order"] = b""

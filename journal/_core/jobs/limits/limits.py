@@ -8,6 +8,9 @@ A job that finds a count full waits in line for it. When there is room, the firs
 fixed order, and keeps its reservations only in the earlier ones. So the backlog of one `by` value never occupies a
 limit that other values share. Until it runs, its reservations yield to the jobs that come before it.
 
+A job that another count holds back, even one of its handler, has a reservation only if the whole line needs that count
+too. Then no other job could use the room, and the reservation saves moving the whole line from one count to the other.
+
 A line is ordered by priority, and then by the time at which each job got in line. A job that is paused or has no worker
 is woken without a reservation. It keeps its time, so it returns to the same place. A call outside a job cannot be
 woken, so it makes its own reservation once no job is before it.
@@ -81,6 +84,7 @@ class LimitState:
         self.held_until = record.held_until - error if record.held_until - error > now else 0
         self.has_waiters = record.has_waiters
         self.has_new_waiter = False
+        self.common_counts = set(record.common_counts)
         self._starts = [(at - error, number) for at, number in record.starts]
 
     def room(self, job: bytes = b"") -> float:
@@ -115,12 +119,13 @@ class LimitState:
             times += self.reservations.values()
         return min(times, default=None)
 
-    def take(self, job: bytes, owner: int, permit: int) -> None:
-        """Count a start, and hold a slot if the limit has a concurrency."""
+    def take(self, job: bytes, owner: int, permit: int, *, is_start: bool = True) -> None:
+        """Hold a slot if the limit has a concurrency, and count a start if this is one."""
         self.reservations.pop(job, None)
         if self.bounds.concurrency:
             self.holders.setdefault(owner, []).append(permit)
-        self.add_start()
+        if is_start:
+            self.add_start()
 
     def next_start_at(self) -> int | None:
         """Return when a `RetryAfter` or the rate may next allow a start, or `None` if they allow one now."""
@@ -176,6 +181,7 @@ class LimitState:
             reservations=tuple(self.reservations.items()),
             held_until=self.held_until,
             has_waiters=has_waiters,
+            common_counts=tuple(sorted(self.common_counts)) if has_waiters else (),
             check_at=self.wake_at() if has_waiters else self._expires_at(),
         )
         if self._row is None:
@@ -265,8 +271,24 @@ class LimitStates:
         rows = first_rows(self._reader, keys.waiters_prefix(Topic.LIMIT + count.key), 1)
         return bool(rows) and rows[0].key[keys.TOPIC_PREFIX_BYTES :] < rank
 
-    def add_waiter(self, count: LimitState, awaited_limits: tuple[bytes, ...], job: bytes) -> None:
+    def find_full(self, wanted: Iterable[bytes], *, is_start: bool) -> list[LimitState]:
+        """Return the counts that have no free slot, and for a start also those whose rate is used up."""
+        return [count for count in self.load(wanted) if count.free_slots() <= 0 or (is_start and count.next_start_at())]
+
+    def _may_reserve(self, count: LimitState, job: JobRecord, lines: Iterable[bytes]) -> bool:
+        """Return whether a job that waits in `lines` can keep room in `count` without delaying a job that could use it."""
+        full = self.find_full(job.handler_counts, is_start=not job.is_counted)
+        obstacles = {*lines, *(other.key for other in full)} - {count.key}
+        return not obstacles or not obstacles.isdisjoint(count.common_counts)
+
+    def add_waiter(
+        self, count: LimitState, awaited_limits: tuple[bytes, ...], job: bytes, handler_counts: tuple[bytes, ...]
+    ) -> None:
         """Note that a job starts to wait for `count`. It gives up its reservations there and in later counts."""
+        needed = {*awaited_limits, *handler_counts} - {count.key}
+        if count.has_waiters or count.has_new_waiter:
+            needed &= count.common_counts
+        count.common_counts = needed
         count.has_new_waiter = True
         later = awaited_limits[awaited_limits.index(count.key) :] if count.key in awaited_limits else (count.key,)
         self.cancel_reservations(later, job)
@@ -289,7 +311,7 @@ class LimitStates:
         limit = int(min(count.room(), PAGE_RECORDS)) + _EXTRA_WAITERS
         prefix = keys.waiters_prefix(Topic.LIMIT + count.key)
         rows = first_rows(self._reader, prefix, limit)
-        self.load(key for row in rows for key in row.record.awaited_limits)
+        self.load(key for row in rows for key in (*row.record.awaited_limits, *row.record.handler_counts))
         runnable = self._runnable({row.record.handler for row in rows})
         for row in rows:
             if count.room() <= 0:
@@ -316,12 +338,14 @@ class LimitStates:
         return {name for name in handlers & self._served if not pauses[keys.pause_key("handler", name)]}
 
     def drop_useless_reservations(self, count: LimitState) -> None:
-        """Take back the room of the jobs that have ended, been parked or paused, or lost their worker since waking."""
+        """Take back the room of the jobs that have ended, are parked or paused, have no worker, or need a full count."""
         rows = get_all(self._reader, [keys.JOBS + job for job in count.reservations])
         jobs = [row.record for row in rows.values() if row]
         runnable = self._runnable({job.handler for job in jobs})
         for job in jobs:
-            if job.status in (*FINISHED, "parked") or not (job.owner or job.handler in runnable):
+            lines = [topic[1:] for topic in job.topics if topic.startswith(Topic.LIMIT)]
+            may_keep = job.owner or (job.handler in runnable and self._may_reserve(count, job, lines))
+            if job.status in (*FINISHED, "parked") or not may_keep:
                 del count.reservations[keys.key_of(job)]
 
     def _grant(self, count: LimitState, row: Row[JobRecord]) -> Write:
@@ -333,10 +357,11 @@ class LimitStates:
         for needed in self.load(awaited_limits):
             if needed is blocker:
                 break
-            needed.reserve(job)
+            if self._may_reserve(needed, row.record, [blocker.key] if blocker else []):
+                needed.reserve(job)
         if blocker is None:
             return change(row, "wake", self.now, awaited_limits=awaited_limits)
-        self.add_waiter(blocker, awaited_limits, job)
+        self.add_waiter(blocker, awaited_limits, job, row.record.handler_counts)
         topics = [topic for topic in row.record.topics if topic != Topic.LIMIT + count.key]
         return change(row, "watch", self.now, topics=(*topics, Topic.LIMIT + blocker.key))
 

@@ -99,7 +99,7 @@ class Queue:
         unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach before any job
             is chosen by priority, or 0.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
-        blocked: The handlers whose limits are full, each with the time at which they may have room.
+        blocked: When the full limits of a handler may have room, by its name and whether the lane is `COUNTED`.
     """
 
     def __init__(self, app: AppContext, handlers: Collection[HandlerSpec], worker: int) -> None:
@@ -108,7 +108,7 @@ class Queue:
         self.next_timer_at = TIME_MAX
         self.unadmitted: dict[str, int] = {}
         self.foreign_lanes: dict[bytes, int] = {}
-        self.blocked: dict[str, int] = {}
+        self.blocked: dict[tuple[str, bool], int] = {}
         self.handlers = {handler.name: handler for handler in handlers}
         self._app = app
         self._workers: dict[int, WorkerRow] = {}
@@ -300,8 +300,8 @@ class Queue:
 
     # Choosing
 
-    def _may_start(self, handler: HandlerSpec, now: int) -> bool:
-        if handler.name in self._paused or self.blocked.get(handler.name, 0) > now:
+    def _may_start(self, handler: HandlerSpec) -> bool:
+        if handler.name in self._paused:
             return False
         # An operation that the intake has yet to see may have a higher priority, or may replace a job.
         depends_on_later_jobs = handler.priority is not None or handler.debounce is not None
@@ -310,7 +310,7 @@ class Queue:
     def _choose(self, slots: int, excluded: set[LaneKind], errors: list[BaseException]) -> Steps[list[_Choice]]:
         """Take jobs from the lanes until `slots` of them can be claimed. `excluded` has the kinds that may not start."""
         now = self._app.ctx.now()
-        names = [name for name in self._lanes if self._may_start(self.handlers[name], now)]
+        names = [name for name in self._lanes if self._may_start(self.handlers[name])]
         rotation = deque(sorted(names, key=lambda name: self._turns.get((name, 0), 0)))
         turns = self._turns.copy()
         chosen: dict[bytes, _Choice] = {}
@@ -340,7 +340,7 @@ class Queue:
             slots -= 1
             rotation.append(handler.name)
             turns[handler.name, lane.kind] = next(self._turn_numbers)
-            if lane.kind >= LaneKind.SUSPECT:
+            if lane.kind in (LaneKind.SUSPECT, LaneKind.ISOLATED):
                 excluded.add(lane.kind)
         return list(chosen.values())
 
@@ -348,12 +348,17 @@ class Queue:
         self, handler: HandlerSpec, excluded: set[LaneKind], taken: dict[bytes, _Choice], checked: set[Lane], slots: int
     ) -> Steps[list[Lane]]:
         """Return a handler's lanes that have a job. `checked` has those that were read in this round."""
-        lanes = [lane for lane in self._lanes[handler.name].values() if lane.kind not in excluded]
+        now = self._app.ctx.now()
+        lanes = [
+            lane
+            for lane in self._lanes[handler.name].values()
+            if lane.kind not in excluded and self.blocked.get((handler.name, lane.kind is LaneKind.COUNTED), 0) <= now
+        ]
         for lane in lanes:
             if lane.jobs and lane.is_contended and lane not in checked:
                 yield from lane.drop_claimed(slots)
                 checked.add(lane)
-            may_be_overtaken = lane not in checked and lane.is_yielding(self._app.ctx.now())
+            may_be_overtaken = lane not in checked and lane.is_yielding(now)
             if lane.has_more and (not lane.jobs or may_be_overtaken):
                 yield from lane.refill(self._share(handler.name, lane), taken)
                 checked.add(lane)
@@ -436,6 +441,7 @@ class Queue:
             is_isolated = keys.lane_kind(job) is LaneKind.ISOLATED
             fields.update(choice.job.fields, owner=self._app.ctx.store.owner, worker=self._app.process)
             fields.update(cleans_up=choice.handler.cleanup is not None, debounced_at=0, debounced_after=0)
+            fields.update(handler_counts=(), is_counted=False)
             claim = change(
                 choice.job.row, "claim", now, is_new=False, assignee=job.assignee, is_isolated=is_isolated, **fields
             )
@@ -472,23 +478,31 @@ class Queue:
             own_counts = tuple(count for count in choice.counts if not limits.is_shared(count))
             was_in_line = bool(job.awaited_limits) and job.awaited_limits == own_counts
             since = job.limited_since or job.debounced_at or now  # One time serves the handler's line and a call's.
-            blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
+            if job.is_counted:
+                blocker = next(iter(counts.find_full(choice.counts, is_start=False)), None)
+            else:
+                blocker = counts.find_blocker(choice.counts, key, keys.limit_rank(job.priority, since, key))
             if blocker is None and not choice.needs_slot:
                 continue
             if blocker is None:
                 permit = next(self._app.permits)
                 for count in counts.load(choice.counts):
-                    count.take(key, self._app.ctx.store.owner, permit)
+                    count.take(key, self._app.ctx.store.owner, permit, is_start=not job.is_counted)
                 held = tuple(count.key for count in counts.load(choice.counts) if count.bounds.concurrency)
                 served = {"awaited_limits": ()} if was_in_line else {}
                 writes.append(self._write(choice, now, counts=held, permit=permit, **served))
             elif limits.is_shared(blocker.key):
-                blocked[job.handler] = blocker.retry_at() or TIME_MAX
+                blocked[job.handler, choice.lane.kind is LaneKind.COUNTED] = blocker.retry_at() or TIME_MAX
             else:
                 full.add(blocker.key)
                 counts.cancel_reservations(sorted(set(job.awaited_limits) - set(own_counts)), key)
-                counts.add_waiter(blocker, own_counts, key)
-                line = {"topics": (Topic.LIMIT + blocker.key,), "awaited_limits": own_counts, "limited_since": since}
+                counts.add_waiter(blocker, own_counts, key, choice.counts)
+                line = {
+                    "topics": (Topic.LIMIT + blocker.key,),
+                    "awaited_limits": own_counts,
+                    "limited_since": since,
+                    "handler_counts": choice.counts,
+                }
                 write = change(choice.job.row, "queue", now, reason="limit", **choice.job.fields, **line)
                 writes += [intake.first_write(choice.job, write), Write(basis=choice.basis)]
         write = combine([*writes, *cancellations[:1], *counts.writes()])  # Two might wake the same job.
@@ -526,7 +540,8 @@ class Queue:
             # A running job with `claim` is that of another execution, which has been asked to clean up.
             if row is not None and row.record.status == "running" and not row.record.claim:
                 has_history = not choice.job.row.record.is_new
-                outcome.claims.append(Claim(row, choice.payload, has_history, choice.counts))
+                started = () if choice.job.row.record.is_counted else choice.counts
+                outcome.claims.append(Claim(row, choice.payload, has_history, started))
                 self._turns[choice.handler.name, 0] = next(self._turn_numbers)
                 self._turns[choice.handler.name, choice.lane.kind] = next(self._turn_numbers)
         for choice in reversed(choices):

@@ -71,6 +71,7 @@ class Job:
     Attributes:
         burst_at: When the first of the jobs was submitted that this one has replaced, or else this one.
         changed_at: When its status last changed.
+        is_counted: Whether its last run ended at the limit of a call, so that its handler's rate ignores the next.
         call: The last effect or step that its handler has called.
         called_at: When it made its first call.
         messages: When each message was sent, and whether it was accepted.
@@ -90,6 +91,7 @@ class Job:
     owner: int = 0
     has_started: bool = False
     is_under_way: bool = False
+    is_counted: bool = False
     call: Callee | None = None
     called_at: float = 0
     messages: list[tuple[float, bool]] = field(default_factory=list)
@@ -295,19 +297,20 @@ class Rules:
         running = [job for job in self.jobs.values() if job.status == "running"]
         return len(holders) + sum(count in self._counts(job.handler.limits, job.customer) for job in running)
 
-    def _take(self, counts: list[Count], name: str) -> None:
+    def _take(self, counts: list[Count], name: str, *, is_start: bool = True) -> None:
         now = self.world.time
         extra = max(process.release.extra for process in self.world.processes)
         for count in counts:
             limit, _ = count
             starts = self._starts[count]
-            starts.append(now)
+            if is_start:
+                starts.append(now)
             recent = sum(at > max(now - limit.period, self._stepped_at) for at in starts)
             self.require(not limit.rate or recent <= limit.rate + extra, "a rate is kept", limit.name, name)
             is_kept = not limit.concurrency or self._holders(count) <= limit.concurrency + extra
             self.require(is_kept or self.application.kills, "a concurrency is kept", limit.name, name)
 
-    def _has_room(self, counts: list[Count]) -> bool:
+    def _has_room(self, counts: list[Count], *, is_start: bool = True) -> bool:
         extra = min(process.release.extra for process in self.world.workers)
         for count in counts:
             limit, _ = count
@@ -315,7 +318,7 @@ class Rules:
             if limit.rate and self.world.time < self._calm_since() + limit.period:
                 return False
             recent = sum(at > self.world.time - limit.period for at in self._starts[count])
-            if 0 < limit.rate <= recent - extra or 0 < limit.concurrency <= self._holders(count) - extra:
+            if (is_start and 0 < limit.rate <= recent - extra) or 0 < limit.concurrency <= self._holders(count) - extra:
                 return False
         return True
 
@@ -367,6 +370,8 @@ class Rules:
         if (job.status, job.reason) != (record.status, record.reason):
             self.world.log(f"{job.id} is {record.status} ({record.reason})")
             job.changed_at = self.world.time
+        if job.status == "running" and record.status != "running":
+            job.is_counted = bool(record.reason == "limit" and not record.due_at and job.call and job.call.limits)
         job.status, job.reason, job.owner = record.status, record.reason, record.owner
         job.due_at = record.due_at and record.due_at / SECOND
         job.has_started |= job.status == "running"
@@ -424,7 +429,7 @@ class Rules:
     def _check_claim(self, job: Job, *, is_new: bool) -> None:
         self._overdue.clear()
         counts = self._counts(job.handler.limits, job.customer)
-        self._take(counts, job.handler.name)
+        self._take(counts, job.handler.name, is_start=not job.is_counted)
         self.require(job.handler.name not in self.paused, "a paused handler does not start", job)
         self.require(not self._ahead(job), "jobs with one ordered_by value run in order", job)
         others = [each for each in self.unfinished() if each.handler is job.handler and each is not job]
@@ -467,7 +472,10 @@ class Rules:
         has_rates = any(limit.rate for limit in self.limits.values())
         if has_rates and self._stepped_at > 0 and self.world.time < job.changed_at + CORRECTION_SECONDS:
             return False
-        if job.status in ("running", "parked") or not self._has_room(self._counts(job.handler.limits, job.customer)):
+        # The line for a customer's slot in a handler's limit moves only as fast as the rate of that same limit.
+        is_start = not job.is_counted or (job.status, job.reason) == ("pending", "limit")
+        has_room = self._has_room(self._counts(job.handler.limits, job.customer), is_start=is_start)
+        if job.status in ("running", "parked") or not has_room:
             return False
         if job.handler.forbids_overlap and any(
             each.handler is job.handler for each in self.unfinished() if each != job
@@ -510,11 +518,8 @@ class Rules:
             work[tick] = "a tick that is due gets a job"
         self._overdue = {name: self._overdue.get(name, now) for name in work}
         for name, since in self._overdue.items():
-            patience = PATIENCE_SECONDS
-            if len(self.limits) > 1 and work[name].endswith("(limit)"):
-                patience += NOTICE_SECONDS  # The room may be set aside for a job that waits for another limit.
             is_excused = now <= max(self._disturbed_at, self.world.stalled_until or -math.inf) + NOTICE_SECONDS
-            self.require(is_excused or now - since <= patience, work[name], self.jobs.get(name, name))
+            self.require(is_excused or now - since <= PATIENCE_SECONDS, work[name], self.jobs.get(name, name))
         return bool(work)
 
     def next_moment(self) -> float:
