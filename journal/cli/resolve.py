@@ -121,7 +121,7 @@ def resolve(
             effects = selected = [_find(admin, target, name, outcome, resend, position)]
         else:
             selected = _select(admin, name=name, prefix=prefix, group=group, error=error, failed=failed)
-            if failed and outcome is not None and not error:
+            if failed and outcome is not None:
                 _require_one_cause(selected)
             effects = [effect for effect in selected if outcome is None or _is_allowed(admin, effect, outcome, resend)]
         if dry_run or every:
@@ -162,7 +162,7 @@ def _select(
 def _require_one_cause(effects: list[EffectDetail]) -> None:
     if len({effect.group for effect in effects}) > 1:
         common.fail(
-            "the failures have several causes or handlers; select one from `journal status` with --group or --error"
+            "the failures have several causes or handlers; select one from `journal status` with --group, or a longer --error"
         )
 
 
@@ -290,6 +290,8 @@ def _record(admin: Admin, effect: EffectDetail, answer: tuple[Outcome, str, bool
     text = f"{settled.phase} at position {settled.position}"
     if isinstance(outcome, journal.NotPerformed) and (resend or effect.holds_job):
         text = "not performed; a worker will run it again"
+        if effect.record.reason == "permanent" and not resend:
+            text += ", unless the handler has made another call since the failure; in that case, cancel the job"
     common.print_item(settled, f"{_describe(effect)} was recorded as {text}", as_json)
 
 

@@ -174,6 +174,10 @@ def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> N
         elif group.repeatable:
             _print_repeatable(group, path)
         elif group.status == "parked":
+            if group.reason == "error" and group.effect:
+                print(
+                    "    A retry repeats no permanent failure. Cancel the jobs, or deploy code that handles the error and run:"
+                )
             common.print_line(f"    journal retry {path} --all --group {group.id} --reason fixed")
     _print_omitted(len(groups), limit)
 

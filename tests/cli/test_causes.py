@@ -41,6 +41,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
             Admin(shop.app.journal).resolve_all("charge", [], journal.Uncertain(), failed=True, actor="a", reason="r")
     failed = ["resolve", shop.location, "--all", "--name", "charge", "--failed", "--reason", "new key"]
     assert "several causes" in run(*failed, "--not-performed", "refused").stderr
+    assert "several causes" in run(*failed, "--error", "HTTP", "--not-performed", "refused").stderr
     assert "no other outcome" in run(*failed, "--error", "401", "--accepted", "null").stderr
 
     assert "resolved 20 effects" in run(*failed, "--error", "401", "--not-performed", "refused").stdout

@@ -114,7 +114,7 @@ class Schema:
             raise TypeMismatchError(f"tag {tag!r} is in neither the operation type nor upcast") from error
 
     def _upcast(self, value: Any) -> Any:
-        seen = []
+        seen: list[object] = []
         while (tag := self._tag_of(value)) in self.upcasts:
             if tag is None and seen:  # `None` selects stored operations, and not the results of an upcast.
                 break

@@ -14,7 +14,12 @@ GROUP_ID: Final = re.compile(r"[0-9a-f]{10}")
 _WORD: Final = re.compile(r"[\w@.+-]+")
 _VARYING: Final = re.compile(r"[\d@]|_[a-z]*[A-Z][A-Z]*[a-z]")
 """Marks a word as a number, an address or an ID such as `req_xKqTfb`."""
-_CODE: Final = re.compile(r"(?<![\w/.-])[45]\d\d\b|(?:(?i:code|errno|error|status)\W{1,4}|\b[A-Z]\w+: )[A-Z]*\d{1,6}\b")
+_CODE: Final = re.compile(
+    r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1
+    r"|(?<![\w/.-])(?:[45]\d\d|[A-Z]\d\d)\b"  # 402 or R01
+    r"| \(\d{1,3}\)"  # refused (51)
+    r"|(?:(?i:code|errno|error|reason|result|status)\W{1,4}|\b[A-Z]\w+: )[A-Z]*\d{1,6}(?:\.\d+)*\b"
+)
 """A status or error code. It may be all that distinguishes an expired API key from a declined card."""
 
 

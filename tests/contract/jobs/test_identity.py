@@ -332,6 +332,15 @@ def test_as_new_undoes_a_mistake_that_has_shifted_every_recorded_call(site: Site
     assert (status(job), site.done) == (COMPLETED, ["eve Hello", "finance done"])
 
 
+def test_second_acceptance_does_not_undo_the_first(site: Site) -> None:
+    job = reworded(site, "eve Hello", "ann Hello", "bob Hello")
+    for _ in range(3):
+        job.retry(accept_changes=True)
+        site.run()
+
+    assert (job.info().reason, site.done) == ("diverged", [])
+
+
 def test_undoing_a_mistake_keeps_an_earlier_accepted_change(site: Site) -> None:
     job = reworded(site, "ann Howdy", "eve Hello", "bob Hello")
     for answer in (True, True, "as-new"):

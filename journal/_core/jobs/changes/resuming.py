@@ -48,6 +48,8 @@ def _acceptance(row: Row[JobRecord], accept_changes: AcceptChanges) -> dict[str,
         positions = [
             position for name, parameter, position in kept if name == divergence.new_name and parameter != AS_NEW
         ]
+        if positions and accept_changes != AS_NEW:  # `True` means to skip a call, so it must not make skipped ones run.
+            return {}
         kept = [(name, parameter, position) for name, parameter, position in kept if position not in positions[-1:]]
     return {"accepted_changes": (*kept, new), "path_accepted_at": row.position}
 
