@@ -162,7 +162,7 @@ def _select(
 def _require_one_cause(effects: list[EffectDetail]) -> None:
     if len({effect.group for effect in effects}) > 1:
         common.fail(
-            "the failures have several causes or handlers; select one from `journal status` with --group, or a longer --error"
+            "the failures have several causes or handlers; run the command for each --group of `journal status`"
         )
 
 

@@ -120,3 +120,18 @@ def test_commands_for_a_schedule_from_the_future_work_as_printed(tmp_path: Path)
     paste(tmp_path, "from the future", "cancel")
 
     assert run("status", tmp_path).exit_code == 0
+
+
+@pytest.mark.parametrize("text", ["refused ({}1)", "refused [{}001]", "ACH return R0{}", "550 5.{}.1", "result: {}"])
+def test_errors_with_different_codes_are_different_causes(text: str) -> None:
+    with contextlib.closing(journal.App(":memory:")) as app:
+        send = app.effect(fail)
+
+        @app.handler
+        def order(digit: int) -> None:
+            send(text.format(digit))
+
+        order.submit_all([("a", 1), ("b", 1), ("c", 7)])
+        app.recover()
+
+        assert len({effect.group for effect in Admin(app.journal).attention()}) == 2

@@ -17,7 +17,7 @@ _VARYING: Final = re.compile(r"[\d@]|_[a-z]*[A-Z][A-Z]*[a-z]")
 _CODE: Final = re.compile(
     r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1
     r"|(?<![\w/.-])(?:[45]\d\d|[A-Z]\d\d)\b"  # 402 or R01
-    r"| \(\d{1,3}\)"  # refused (51)
+    r"| [(\[]\d{1,4}[)\]]"  # refused (51)
     r"|(?:(?i:code|errno|error|reason|result|status)\W{1,4}|\b[A-Z]\w+: )[A-Z]*\d{1,6}(?:\.\d+)*\b"
 )
 """A status or error code. It may be all that distinguishes an expired API key from a declined card."""
