@@ -185,7 +185,8 @@ def _print_groups(groups: list[FailureGroup], path: str, limit: int | None) -> N
 def _print_repeatable(group: FailureGroup, path: str) -> None:
     selection, name = f"{path} --all --group {group.id}", shlex.quote(group.effect or "")
     for line in (
-        f"Only if you have fixed the cause, send {common.format_count(group.repeatable, 'failed call')} again:",
+        f"Only if you have fixed the cause, send {common.format_count(group.repeatable, 'failed call')} again.",
+        "To list the cause of each call first, add --dry-run:",
         f"journal resolve {selection} --name {name} --failed --not-performed refused --reason fixed",
         "If the failure is final, like a declined card, give up (or catch it in the handler, deploy and retry):",
         f"journal cancel {selection} --reason refused",

@@ -199,8 +199,9 @@ def test_bash_completes_command_names(tmp_path: Path) -> None:
 def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
     with journal.open(tmp_path / "journal") as j:
         fill(j)
+        j.step("ticket", lambda: 7)
         (tmp_path / "log").write_text(
-            json.dumps({"event": "step_recorded", "position": j.head(), "journal_id": j.journal_id})
+            json.dumps({"event": "step_recorded", "position": j.head(), "key": "ticket", "journal_id": j.journal_id})
         )
         commands: list[tuple[int, list[object]]] = [
             (1, ["status", j.path]),

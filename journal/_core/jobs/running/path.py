@@ -120,7 +120,8 @@ def _reject_arguments(execution: Execution, missing: Missing, call: CallRecord, 
             "values that can vary belong in a step, and a loop over a set needs sorted(); "
             "to resume this job, restore the value, or retry with 'as-new' to run it too, which is right if the calls "
             "come in another order, but repeats a reworded call; "
-            "or retry with accept_changes=True if it is the same call, which skips it"
+            "or retry with accept_changes=True if it is the same call, which skips it; "
+            "either answer also covers the later calls of this function"
         )
         if unchanged:  # An empty `match` would tell the calls apart only by their order.
             problem += (
