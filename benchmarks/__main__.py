@@ -6,6 +6,8 @@ import json
 import lzma
 import os
 import platform
+import signal
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -27,6 +29,12 @@ def _json_lines(path: str) -> list[Any]:
     if not values:
         raise argparse.ArgumentTypeError(f"{path} is empty; it needs one JSON value per line")
     return values
+
+
+def _exit(number: int, _frame: object) -> None:
+    """Unwind the stack, which stops the servers and workers. `timeout` sends its signal twice."""
+    signal.signal(number, lambda *_: None)
+    sys.exit(128 + number)
 
 
 def main() -> None:
@@ -66,6 +74,7 @@ def main() -> None:
     if min(round_trips_ms) < 0:
         parser.error("--round-trip must not be negative")
 
+    signal.signal(signal.SIGTERM, _exit)
     print(
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
         f"load average {os.getloadavg()[0]:.1f} at the start."
