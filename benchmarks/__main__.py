@@ -42,7 +42,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"{', '.join(SUITES)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks run")
-    parser.add_argument("--seconds", type=float, help="time to spend on the rounds of each comparison")
+    parser.add_argument(
+        "--rounds", type=int, help="how often to repeat each comparison (default: 3, or 1 with --quick)"
+    )
     parser.add_argument("--only", default="", metavar="REGEX", help="run only the matching parts of a suite")
     parser.add_argument(
         "--round-trip",
@@ -70,6 +72,9 @@ def main() -> None:
             parser.error(f"{directory} is not a directory; set --disk and --memory")
     if args.baseline and not (args.baseline / "journal").is_dir():
         parser.error(f"{args.baseline} has no `journal` package; set --baseline to the root of a checkout")
+    if args.rounds is not None and args.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    rounds = args.rounds or (1 if args.quick else 3)
     round_trips_ms = args.round_trip or [0, 2]
     if min(round_trips_ms) < 0:
         parser.error("--round-trip must not be negative")
@@ -77,14 +82,15 @@ def main() -> None:
     signal.signal(signal.SIGTERM, _exit)
     print(
         f"Python {platform.python_version()} on {platform.system()} {platform.machine()} with {os.cpu_count()} cores; "
-        f"load average {os.getloadavg()[0]:.1f} at the start."
+        f"load average {os.getloadavg()[0]:.1f} at the start. Rounds: {rounds}.",
+        flush=True,
     )
     if args.quick:
         print("This is a smoke test. Its figures are not meaningful.")
     for suite in args.suites or SUITES:
         with tempfile.TemporaryDirectory(dir=args.disk) as disk, tempfile.TemporaryDirectory(dir=args.memory) as memory:
             options = Options(
-                Path(disk), Path(memory), args.quick, args.seconds, args.only, round_trips_ms, args.baseline, args.input
+                Path(disk), Path(memory), args.quick, rounds, args.only, round_trips_ms, args.baseline, args.input
             )
             importlib.import_module(f"benchmarks.{suite}").run(options)
 

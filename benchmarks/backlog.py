@@ -5,7 +5,6 @@ Most jobs are written in bulk as copies of a real one. A copy has the job's stat
 
 import json
 import multiprocessing
-import re
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -194,8 +193,8 @@ def _print_pages(options: measure.Options, count: int, cluster: postgres.Cluster
     rows = []
     with ExitStack() as stack:
         for name, pair in _queries(stack, places).items():
-            cases = {query: partial(_cpu_ms, query, cluster, 1 if options.quick else 10) for query in pair}
-            few, many = measure.in_rounds(cases, options.duration(6 if cluster else 1)).values()
+            cases = {query: partial(_cpu_ms, query, cluster, 1 if options.quick else 100) for query in pair}
+            few, many = measure.in_rounds(cases, options.rounds).values()
             rows.append(_row(f"`{name}`", few, many, partial(measure.at_most, target=2)))
             if cluster:
                 rows[-1].append(" and ".join(str(_round_trips(query)) for query in pair))
@@ -226,10 +225,10 @@ def run(options: measure.Options) -> None:
     """Compare large journals with small ones. The parts are `worker`, `pages-lmdb` and `pages-postgres`."""
     count = 2_000 if options.quick else 1_000_000
     _check_copies(options.disk / "check")
-    if re.search(options.only, "worker"):
+    if options.selects("worker"):
         _print_worker(options, count)
-    if re.search(options.only, "pages-lmdb"):
+    if options.selects("pages-lmdb"):
         _print_pages(options, count)
-    if re.search(options.only, "pages-postgres") and postgres.programs() and measure.installed_version("psycopg"):
+    if options.selects("pages-postgres") and postgres.programs() and measure.installed_version("psycopg"):
         with servers.primary(options.disk) as cluster:
             _print_pages(options, count, cluster)

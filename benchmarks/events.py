@@ -3,7 +3,6 @@
 import itertools
 import multiprocessing
 import random
-import re
 import secrets
 import sys
 import tempfile
@@ -59,15 +58,15 @@ class Comparison:
             print(servers.round_trip_time(self.url))
         self._rates("small events", SMALL_EVENTS)
         self._rates("webhooks", self.options.webhooks)
-        if re.search(self.options.only, "follow"):
+        if self.options.selects("follow"):
             self._follow()
-        if with_open and re.search(self.options.only, "open"):
+        if with_open and self.options.selects("open"):
             self._open()
 
     def _rates(self, kind: str, samples: Sequence[Any]) -> None:
         rows = []
         for part, label, workload in WORKLOADS:
-            if not re.search(self.options.only, part) or (part == "rebuild" and samples is not SMALL_EVENTS):
+            if not self.options.selects(part) or (part == "rebuild" and samples is not SMALL_EVENTS):
                 continue
             self._progress(f"{label} ({kind})")
             systems = [system for system in self.systems if part != "recover" or system in {"journal", "SQLite"}]
@@ -76,7 +75,7 @@ class Comparison:
                 for system in systems:
                     store = stack.enter_context(closing(open_store(system, self._new_location(stack))))
                     cases[system] = workload(store, samples)
-                rows.append(self._row(label, cases, ",.0f", seconds=2.5))
+                rows.append(self._row(label, cases, ",.0f"))
         if rows:
             size = mean(len(msgspec.json.encode(sample)) for sample in samples)
             self._print(f"Events per second, for {kind} of {size:,.0f} bytes on average. Higher is better.", rows)
@@ -90,7 +89,9 @@ class Comparison:
                 system: stack.enter_context(_followed(system, self._new_location(stack), pause_seconds))
                 for system in systems
             }
-            row = self._row(f"About {FOLLOWED_PER_SECOND} events a second", cases, ".1f", seconds=10)
+            row = self._row(
+                f"About {FOLLOWED_PER_SECOND} events a second", cases, ".1f", repeats=1 if self.options.quick else 10
+            )
         self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
 
     def _open(self) -> None:
@@ -102,7 +103,7 @@ class Comparison:
                 with ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn")) as pool:
                     list(pool.map(partial(_fill, count=count), locations, locations.values()))
                 cases = {system: partial(_open_ms, system, location) for system, location in locations.items()}
-                rows.append(self._row(f"{count:,} events", cases, ".2f", seconds=2))
+                rows.append(self._row(f"{count:,} events", cases, ".2f"))
         self._print(
             f"Milliseconds to open a store and read a stream of {workloads.STREAM_EVENTS}. Lower is better.", rows
         )
@@ -115,10 +116,10 @@ class Comparison:
         stack.callback(sql, self.url, f"DROP SCHEMA {schema} CASCADE")
         return with_schema(self.url, schema)
 
-    def _row(self, label: str, cases: Mapping[str, Round], spec: str, *, seconds: float) -> list[str]:
+    def _row(self, label: str, cases: Mapping[str, Round], spec: str, *, repeats: int = 1) -> list[str]:
         if not self.options.quick:
-            measure.in_rounds(cases, 0)  # Warm up.
-        results = measure.in_rounds(cases, self.options.duration(seconds))
+            measure.in_rounds(cases, 1)  # Warm up.
+        results = measure.in_rounds(cases, self.options.rounds * repeats)
         ours = results["journal"]
         row = [label, str(len(ours)), format(median(ours), spec)]
         for system in self.systems[1:]:
@@ -135,7 +136,7 @@ class Comparison:
         measure.print_table(caption, header, rows)
 
     def _progress(self, step: str) -> None:
-        print(f"{time.strftime('%X')} {self.title}: {step}", file=sys.stderr)
+        measure.progress(f"{self.title}: {step}")
 
 
 @contextmanager

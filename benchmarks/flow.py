@@ -2,7 +2,6 @@
 
 import contextlib
 import multiprocessing
-import re
 import time
 from bisect import bisect_left
 from collections import Counter
@@ -114,7 +113,7 @@ def _children(options: measure.Options, places: Places) -> None:
     rows = []
     for store, place in places.items():
         cases = {count: partial(_cpu_per_child, place, count) for count in (few, many)}
-        costs = measure.in_rounds(cases, options.duration(20))
+        costs = measure.in_rounds(cases, options.rounds)
         ratio = measure.ratios(costs[many], costs[few])
         times = [f"{median(costs[count]) * 1e6:,.0f}" for count in (few, many)]
         rows.append([store, *times, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 2)])
@@ -158,5 +157,5 @@ def run(options: measure.Options) -> None:
         if not options.quick and measure.installed_version("psycopg") and programs():
             places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
         for name, part in (("rate", _rate_limit), ("children", _children), ("idle", _idle)):
-            if re.search(options.only, name):
+            if options.selects(name):
                 part(options, places)

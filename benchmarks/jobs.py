@@ -4,7 +4,6 @@ import asyncio
 import logging
 import multiprocessing
 import random
-import re
 import secrets
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -122,7 +121,7 @@ def _cpu_with_waiters(directory: Path, count: int) -> float:
 def _waiters(options: measure.Options) -> None:
     few, many = (5, 40) if options.quick else (500, 4_000)
     cases = {count: partial(_cpu_with_waiters, options.memory, count) for count in (few, many)}
-    costs = measure.in_rounds(cases, options.duration(10))
+    costs = measure.in_rounds(cases, options.rounds)
     ratio = measure.ratios(costs[many], costs[few])
     measure.print_table(
         "CPU time per job, by the number of tasks that wait in `result_async`.",
@@ -187,7 +186,7 @@ class OnPostgres:
         for workers in WORKERS[:1] if self.options.quick else WORKERS:
             loads = [self._load(name, job, PEERS[job][name], workers) for name in ("journal", *peers)]
             cases = {load.system: partial(self._rate, load, url) for load in loads}
-            rates = measure.in_rounds(cases, self.options.duration(40))
+            rates = measure.in_rounds(cases, self.options.rounds)
             for peer in peers:
                 cells = measure.compare(rates["journal"], rates[peer], DBOS_TARGET if peer == "dbos" else None)
                 rows.append([f"{peer} {versions[peer]}", job, str(workers), str(loads[0].concurrency), *cells])
@@ -201,7 +200,7 @@ class OnPostgres:
                 load = self._load("journal", "effects", 800, workers, THREADS)
                 locked: list[bool] = []
                 cases = {"singly": partial(self._serve, load, url, locked), "backlog": partial(self._rate, load, url)}
-                rates = measure.in_rounds(cases, self.options.duration(30))
+                rates = measure.in_rounds(cases, self.options.rounds)
                 cells = measure.compare(rates["singly"], rates["backlog"])[:3]
                 rows.append([str(workers), *cells, f"{mean(locked):.0%}"])
             measure.print_table(
@@ -233,7 +232,7 @@ class OnPostgres:
             for job, target in BASELINE_TARGETS.items():
                 load = self._load("journal", job, 2_000 if job == "no-op" else 400, 1)
                 cases = {workers: partial(self._cpu, workers, load, url) for workers in (self.fleet, old)}
-                new_cpu, old_cpu = measure.in_rounds(cases, self.options.duration(20)).values()
+                new_cpu, old_cpu = measure.in_rounds(cases, self.options.rounds).values()
                 ratio = measure.ratios(new_cpu, old_cpu)
                 times = [f"{median(series) * 1e6:,.0f}" for series in (new_cpu, old_cpu)]
                 rows.append([job, *times, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), target)])
@@ -248,7 +247,7 @@ class OnPostgres:
 def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
     for name, part in (("idle", _idle), ("waiters", _waiters)):
-        if re.search(options.only, name):
+        if options.selects(name):
             part(options)
     if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the jobs on PostgreSQL, which need psycopg and a PostgreSQL installation.")
@@ -256,5 +255,5 @@ def run(options: measure.Options) -> None:
     with servers.primary(options.disk) as cluster, fleet(max(WORKERS) + 1) as workers:
         suite = OnPostgres(options, cluster, workers)
         for name in ("peers", "ceiling", "baseline", "counts"):
-            if re.search(options.only, name):
+            if options.selects(name):
                 getattr(suite, name)()

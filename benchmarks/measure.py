@@ -2,6 +2,8 @@
 
 import os
 import random
+import re
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,6 +15,7 @@ from statistics import median
 from typing import Any, TypeVar
 
 K = TypeVar("K")
+V = TypeVar("V")
 
 RATIO_COLUMNS = ("Ratio, min / median / max", "Target")
 
@@ -27,15 +30,20 @@ class Options:
     disk: Path
     memory: Path
     quick: bool
-    seconds: float | None
+    rounds: int
     only: str
     round_trips_ms: Sequence[float]
     baseline: Path | None = None
     webhooks: Sequence[Any] = ()
 
-    def duration(self, default: float) -> float:
-        """Return the seconds to spend on one table."""
-        return 0 if self.quick else default if self.seconds is None else self.seconds
+    def selects(self, part: str) -> bool:
+        """Return whether `--only` matches the name of a part."""
+        return bool(re.search(self.only, part))
+
+
+def progress(step: str) -> None:
+    """Print the time and the step that starts now to standard error."""
+    print(f"{time.strftime('%X')} {step}", file=sys.stderr)
 
 
 def installed_version(package: str) -> str | None:
@@ -47,16 +55,15 @@ def installed_version(package: str) -> str | None:
         return None
 
 
-def in_rounds(cases: Mapping[K, Callable[[], float]], seconds: float) -> dict[K, list[float]]:
-    """Call all cases in rounds, at least once, and return their results. The order alternates to cancel out drift."""
-    results: dict[K, list[float]] = {name: [] for name in cases}
-    order, deadline = list(cases), time.monotonic() + seconds
-    while True:
+def in_rounds(cases: Mapping[K, Callable[[], V]], rounds: int) -> dict[K, list[V]]:
+    """Call each case once per round, and return the results. The order alternates to cancel out drift."""
+    results: dict[K, list[V]] = {name: [] for name in cases}
+    order = list(cases)
+    for _ in range(rounds):
         for name in order:
             results[name].append(cases[name]())
         order.reverse()
-        if time.monotonic() >= deadline:
-            return results
+    return results
 
 
 def throughput(pool: ThreadPoolExecutor, call: Callable[[str], object], callers: int, seconds: float = 0.15) -> float:
