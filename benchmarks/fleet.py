@@ -1,6 +1,7 @@
 """Worker processes that drain a backlog, and the rate and the CPU time that they achieve."""
 
 import contextlib
+import itertools
 import json
 import mmap
 import os
@@ -24,6 +25,9 @@ _SETTLE_SECONDS = 0.2
 """The time for the last jobs of the warm-up to finish."""
 
 
+_PLAIN_EVERY_SECONDS = 0.3
+
+
 class Load(NamedTuple):
     """The jobs of one measurement and the workers that run them. `job` is a name that `benchmarks.worker` knows."""
 
@@ -41,12 +45,30 @@ class Drain(NamedTuple):
     cpu: float
 
 
+class Saturation(NamedTuple):
+    """The start and end of each call under a full limit, in order, and the seconds for which each plain job waited."""
+
+    calls: list[tuple[float, float]]
+    plain_delays: list[float]
+
+    def rate(self) -> float:
+        """Return the jobs of two calls per second. The first tenth of the calls is the warm-up."""
+        measured = self.calls[len(self.calls) // 10 :]
+        return len(measured) / 2 / (measured[-1][1] - measured[0][0])
+
+    def most_at_once(self) -> int:
+        """Return the highest number of calls that the provider saw at once."""
+        changes = [(start, 1) for start, _ in self.calls] + [(end, -1) for _, end in self.calls]
+        return max(itertools.accumulate(change for _, change in sorted(changes)))
+
+
 class Fleet:
     """Processes of `benchmarks.worker` that run the library of one checkout."""
 
     def __init__(self, processes: list[Any], counters: mmap.mmap) -> None:
         self._processes = processes
         self._counters = counters
+        self._templates: dict[tuple[str, str, range], str] = {}
 
     def drain(self, load: Load, cluster: Cluster, url: str) -> Drain:
         """Queue jobs in a new database, and measure workers that reach the cluster at `url` until all are finished.
@@ -54,11 +76,7 @@ class Fleet:
         The time starts when every worker has connected, has run out of jobs for warming up, and is ready for the rest.
         """
         processes, warm_up = self._processes[: load.workers], load.workers * load.concurrency
-        with new_location(cluster) as location:
-            _ask(processes[:1], "open", load.system, location, load.job, load.concurrency)
-            _ask(processes[:1], "submit", -warm_up, load.jobs)
-            _ask(processes[:1], "close")
-            sql(location, "ANALYZE")
+        with self._backlog(load, cluster, range(-warm_up, load.jobs)) as location:
             distant = reached_through(url, location)
             _ask(processes, "open", load.system, distant, load.job, load.concurrency)
             _ask(processes, "start")
@@ -72,6 +90,24 @@ class Fleet:
             cpu = sum(_ask(processes, "cpu")) + server_cpu_seconds(cluster) - server_cpu
             _ask(processes, "close")
         return Drain(jobs / seconds, cpu / jobs)
+
+    def saturate(self, load: Load, cluster: Cluster, url: str) -> Saturation:
+        """Drain a backlog that waits for a full limit. To a journal, the last process submits plain jobs meanwhile."""
+        processes = self._processes[: load.workers]
+        submitters = self._processes[-1:] if load.system == "journal" else []
+        with self._backlog(load, cluster, range(load.jobs)) as location:
+            _ask(
+                processes + submitters, "open", load.system, reached_through(url, location), load.job, load.concurrency
+            )
+            _ask(processes, "start")
+            time.sleep(_SETTLE_SECONDS)
+            _ask(processes, "release")
+            for _ in self._polls(load, load.jobs, _PLAIN_EVERY_SECONDS):
+                _ask(submitters, "submit_plain")
+            delays = list(itertools.chain(*_ask(submitters, "plain_delays")))
+            calls = sorted(itertools.chain(*_ask(processes, "calls")))
+            _ask(processes + submitters, "close")
+        return Saturation(calls, delays)
 
     def serve(self, load: Load, location: str, sample: Callable[[], object]) -> float:
         """Return the jobs per second while the last process submits each job singly. Call `sample` meanwhile."""
@@ -88,17 +124,40 @@ class Fleet:
         _ask(processes + submitter, "close")
         return load.jobs / seconds
 
+    @contextlib.contextmanager
+    def _backlog(self, load: Load, cluster: Cluster, orders: range) -> Iterator[str]:
+        """Provide a new database with queued jobs.
+
+        The other systems are slow to queue them, so later rounds get a copy. A journal would take that for a restore.
+        """
+        key = (load.system, load.job, orders)
+        with new_location(cluster, self._templates.get(key, "template1")) as location:
+            if key not in self._templates:
+                _ask(self._processes[:1], "open", load.system, location, load.job, load.concurrency)
+                _ask(self._processes[:1], "submit", orders.start, orders.stop)
+                _ask(self._processes[:1], "close")
+                sql(location, "ANALYZE")
+                if load.system != "journal":
+                    name = location.rpartition("/")[2]
+                    sql(cluster.url, f"CREATE DATABASE {name}_queued TEMPLATE {name}")
+                    self._templates[key] = f"{name}_queued"
+            yield location
+
     def _finished(self, load: Load) -> int:
         counters = self._counters[: load.workers * worker.COUNTER.size]
         return sum(number for (number,) in worker.COUNTER.iter_unpack(counters))
 
     def _wait_for(self, load: Load, count: int, sample: Callable[[], object] = lambda: None) -> None:
+        for _ in self._polls(load, count, 0.02):
+            sample()
+
+    def _polls(self, load: Load, count: int, pause_seconds: float) -> Iterator[None]:
         deadline = time.perf_counter() + _DRAIN_SECONDS_MAX
         while self._finished(load) < count:
             if time.perf_counter() > deadline:
                 raise TimeoutError(f"the workers finished only {self._finished(load)} jobs of {load}")
-            sample()
-            time.sleep(0.02)
+            yield
+            time.sleep(pause_seconds)
 
 
 @contextlib.contextmanager
@@ -134,14 +193,14 @@ def _ask(processes: list[Any], *command: object) -> list[Any]:
 
 
 @contextlib.contextmanager
-def new_location(place: Cluster | Path) -> Iterator[str]:
+def new_location(place: Cluster | Path, template: str = "template1") -> Iterator[str]:
     """Provide a new directory in a directory, or a new database on a server."""
     if isinstance(place, Path):
         with tempfile.TemporaryDirectory(dir=place) as directory:
             yield directory
         return
     name = f"run_{secrets.token_hex(4)}"
-    sql(place.url, f"CREATE DATABASE {name}")
+    sql(place.url, f"CREATE DATABASE {name} TEMPLATE {template}")
     yield place.url.removesuffix("postgres") + name
     sql(place.url, f"DROP DATABASE {name} WITH (FORCE)")
 

@@ -6,6 +6,7 @@ import multiprocessing
 import random
 import secrets
 import time
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -14,7 +15,8 @@ from statistics import mean, median
 from typing import Any
 
 from benchmarks import counts, measure, servers
-from benchmarks.fleet import Fleet, Load, fleet, new_location, reached_through
+from benchmarks.fleet import Fleet, Load, Saturation, fleet, new_location, reached_through
+from benchmarks.worker import CALL_SECONDS, FULL_LIMIT
 from journal import App
 from tests.support.postgres import Cluster, connect, programs, with_schema
 
@@ -30,6 +32,8 @@ PEERS = {
 }
 """The systems that run each kind of job, and a number of jobs that takes each a few seconds."""
 DBOS_TARGET = 5
+LIMIT_SLOTS = 16
+LIMIT_RATE_MAX = FULL_LIMIT / (2 * CALL_SECONDS)
 BASELINE_TARGETS = {"limited effect": 0.5, "limited handler": 0.3, "ordered": 0.8, "no-op": 1.1, "effects": 1.1}
 """The CPU time as a multiple of version 0.3, with a round trip of 2 ms."""
 _IS_LOCKED = """
@@ -130,6 +134,19 @@ def _waiters(options: measure.Options) -> None:
     )
 
 
+def _limit_rows(results: dict[str, list[Saturation]]) -> Iterator[list[str]]:
+    rates = {system: [each.rate() for each in rounds] for system, rounds in results.items()}
+    for system, rounds in results.items():
+        yield [f"Jobs per second, {system}", measure.spread(rates[system]), ""]
+        yield [f"Most calls at once, {system}", str(max(each.most_at_once() for each in rounds)), ""]
+    shares = [100 * rate / LIMIT_RATE_MAX for rate in rates["journal"]]
+    yield ["% of the limit used", measure.spread(shares, ".0f"), measure.at_least(median(shares), 60)]
+    if "dbos" in rates:
+        yield ["Rate against DBOS", *measure.compare(rates["journal"], rates["dbos"], 1.5)[2:]]
+    delays = [1000 * delay for each in results["journal"] for delay in each.plain_delays]
+    yield ["ms from `submit` to the start of a plain job", measure.spread(delays, ",.0f"), ""]
+
+
 class OnPostgres:
     """The measurements that need a server."""
 
@@ -191,6 +208,32 @@ class OnPostgres:
                 cells = measure.compare(rates["journal"], rates[peer], DBOS_TARGET if peer == "dbos" else None)
                 rows.append([f"{peer} {versions[peer]}", job, str(workers), str(loads[0].concurrency), *cells])
         return sorted(rows)
+
+    def limit(self) -> None:
+        """Measure a backlog that waits for a full concurrency limit, at the longest distance."""
+        systems = ["journal", "dbos"] if measure.installed_version("dbos") else ["journal"]
+        with servers.distant(self.cluster, max(self.options.round_trips_ms)) as url:
+            for workers in WORKERS[:1] if self.options.quick else WORKERS:
+                jobs = 48 if self.options.quick else 150
+                loads = [Load(system, "full limit", jobs, workers, LIMIT_SLOTS) for system in systems]
+                cases = {load.system: partial(self._saturate, load, url) for load in loads}
+                results = measure.in_rounds(cases, self.options.rounds)
+                measure.print_table(
+                    f"{jobs} jobs of two calls of {CALL_SECONDS * 1000:g} ms under a concurrency limit of {FULL_LIMIT}, "
+                    f"which allows {LIMIT_RATE_MAX:g} jobs per second. Workers: {workers}, with {LIMIT_SLOTS} slots "
+                    f"each. {self._conditions(url)}",
+                    ["Measure", "Result", "Target"],
+                    _limit_rows(results),
+                )
+
+    def _saturate(self, load: Load, url: str) -> Saturation:
+        result = self.fleet.saturate(load, self.cluster, url)
+        if load.system == "journal":
+            if result.most_at_once() > FULL_LIMIT:
+                raise RuntimeError(f"the provider saw {result.most_at_once()} calls at once; the limit is {FULL_LIMIT}")
+            if len(result.calls) != 2 * load.jobs:
+                raise RuntimeError(f"the provider saw {len(result.calls)} calls instead of {2 * load.jobs}")
+        return result
 
     def ceiling(self) -> None:
         """Measure one journal at full load, with and without the submissions."""
@@ -254,6 +297,7 @@ def run(options: measure.Options) -> None:
         return
     with servers.primary(options.disk) as cluster, fleet(max(WORKERS) + 1) as workers:
         suite = OnPostgres(options, cluster, workers)
-        for name in ("peers", "ceiling", "baseline", "counts"):
+        for name in ("peers", "limit", "ceiling", "baseline", "counts"):
             if options.selects(name):
+                measure.progress(name)
                 getattr(suite, name)()

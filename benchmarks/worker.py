@@ -1,6 +1,6 @@
 """A worker process of one job system, which `benchmarks.fleet` drives through its standard input.
 
-It imports nothing else from `benchmarks`, and only names that version 0.3 has, so that it can also run that version.
+It imports nothing else from `benchmarks`, and only names that version 0.4 has, so that it can also run that version.
 To add a system, write a class with the methods of `Journal`, and list it in `SYSTEMS`.
 """
 
@@ -24,6 +24,9 @@ COUNTER = struct.Struct("q")
 """Each worker counts its finished jobs in a shared file, so that waiting for them costs the database nothing."""
 LIMIT = 1_000
 """A concurrency limit that is never reached."""
+FULL_LIMIT = 8
+CALL_SECONDS = 0.05
+"""The job "full limit" makes two calls of this duration, of which the provider allows `FULL_LIMIT` at once."""
 WAIT_SECONDS = 0.1
 """Long enough to suspend a job, and too short to limit a system in which a sleeping job keeps its slot."""
 POLL_SECONDS = 0.01
@@ -40,6 +43,7 @@ class Progress:
     def __init__(self, counters: mmap.mmap, offset: int) -> None:
         self._counters, self._offset = counters, offset
         self._finished = 0
+        self.calls: list[tuple[float, float]] = []
         self._lock = threading.Lock()
         self.arrived, self.released = threading.Event(), threading.Event()
         COUNTER.pack_into(counters, offset, 0)
@@ -49,6 +53,13 @@ class Progress:
         if order >= 0 and not self.released.is_set():
             self.arrived.set()
             self.released.wait()
+
+    def call_provider(self, order: int) -> str:
+        """Make a slow call, and note its start and end on a clock that all processes share."""
+        started = time.monotonic()
+        time.sleep(CALL_SECONDS)
+        self.calls.append((started, time.monotonic()))
+        return _send(order)
 
     def finish(self) -> None:
         """Count a job."""
@@ -64,6 +75,7 @@ class Journal:
         from journal import App
 
         self._app = app = App(location, concurrency=concurrency)
+        self._plain_jobs: list[Any] = []
         options: dict[str, Any] = {}
         calls: list[Any] = []
         match job:
@@ -77,6 +89,10 @@ class Journal:
                 options["limit"] = app.limit("provider", concurrency=LIMIT)
             case "ordered":
                 options["ordered_by"] = str
+            case "full limit":
+                limit = app.limit("provider", concurrency=FULL_LIMIT)
+                calls = [app.effect(name=name, limit=limit)(progress.call_provider) for name in ("charge", "ship")]
+                self._plain: Any = app.handler(name="plain")(lambda submitted: time.monotonic() - submitted)
             case "realistic":
                 limit = app.limit("provider", concurrency=LIMIT)
                 charge, ship = (app.effect(name=name, limit=limit)(_send) for name in ("charge", "ship"))
@@ -107,6 +123,14 @@ class Journal:
         """Call `submit` once for each job."""
         with ThreadPoolExecutor(threads) as pool:
             list(pool.map(lambda order: self._work.submit(order, id=str(order)), orders))
+
+    def submit_plain(self) -> None:
+        """Queue a job that needs no limit."""
+        self._plain_jobs.append(self._plain.submit(time.monotonic(), id=str(len(self._plain_jobs))))
+
+    def plain_delays(self) -> list[float]:
+        """Return the seconds from each `submit_plain` to the start of its job."""
+        return [job.result(timeout=_ARRIVAL_SECONDS_MAX) for job in self._plain_jobs]
 
     def working(self) -> contextlib.AbstractContextManager[Any]:
         """Run a worker for the duration of a `with` block."""
@@ -220,25 +244,30 @@ class Procrastinate(_AsyncSystem):
 
 
 class Dbos:
-    """DBOS, with the realistic job as a workflow in a queue, and a connection for each slot.
+    """DBOS, with each job as a workflow in a queue, and a connection for each slot.
 
     DBOS limits a queue's workflows, not single calls. A child workflow for each call would be the exact equivalent, but
     costs much more. So the limit is on the job's queue, and the effects are steps, which record no intent.
     """
 
-    def __init__(self, location: str, _job: str, concurrency: int, progress: Progress) -> None:
+    def __init__(self, location: str, job: str, concurrency: int, progress: Progress) -> None:
         from dbos import DBOS
 
         self._location, self._concurrency = location, concurrency
-        price, charge, ship = (DBOS.step(name=name)(lambda order: _send(order)) for name in ("price", "charge", "ship"))  # noqa: PLW0108 - DBOS marks each function
+        self._limit = FULL_LIMIT if job == "full limit" else LIMIT
+        send = progress.call_provider if job == "full limit" else _send
+        price, charge, ship = (DBOS.step(name=name)(lambda order: send(order)) for name in ("price", "charge", "ship"))  # noqa: PLW0108 - DBOS marks each function
+
+        def wait(order: int) -> None:
+            if order >= 0:
+                DBOS.sleep(WAIT_SECONDS)
+
+        calls: list[Any] = [charge, ship] if job == "full limit" else [price, charge, wait, ship]
 
         def work(order: int) -> None:
             progress.begin(order)
-            price(order)
-            charge(order)
-            if order >= 0:
-                DBOS.sleep(WAIT_SECONDS)
-            ship(order)
+            for call in calls:
+                call(order)
             progress.finish()
 
         DBOS.workflow(name="work")(work)
@@ -269,7 +298,10 @@ class Dbos:
         DBOS(config=config)
         DBOS.launch()
         DBOS.register_queue(
-            "orders", concurrency=LIMIT, worker_concurrency=self._concurrency, polling_interval_sec=POLL_SECONDS
+            "orders",
+            concurrency=self._limit,
+            worker_concurrency=min(self._concurrency, self._limit),
+            polling_interval_sec=POLL_SECONDS,
         )
         yield
 
@@ -359,6 +391,18 @@ class Process:
     def submit_singly(self, count: int, threads: int) -> None:
         """Queue jobs with one call each."""
         self._system.submit_singly(range(count), threads)
+
+    def submit_plain(self) -> None:
+        """Queue a job that needs no limit."""
+        self._system.submit_plain()
+
+    def plain_delays(self) -> list[float]:
+        """Return the seconds for which each of those jobs waited."""
+        return list(self._system.plain_delays())
+
+    def calls(self) -> list[tuple[float, float]]:
+        """Return the start and end of each call to the provider."""
+        return self._progress.calls
 
     def start(self) -> None:
         """Start the worker."""
