@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from benchmarks import measure
-from benchmarks.event_stores import COUNT, ITEMS, Store
+from benchmarks.event_stores import COPIED_ITEMS, COUNT, ITEMS, Store
 
 Round = Callable[[], float]
 
@@ -98,7 +98,7 @@ def read_log(store: Store, samples: Sequence[Any]) -> Round:
     return lambda: len(events) * _rate(store, store.read_all, lambda: events)
 
 
-def rebuild(store: Store, samples: Sequence[Any]) -> Round:
+def rebuild(store: Store, samples: Sequence[Any], *, pure: bool = True) -> Round:
     """Compute a state that keeps every event. Each round has a new stream, so no cache or snapshot can help."""
     events, numbers = take(samples, REBUILD_EVENTS), itertools.count()
 
@@ -106,7 +106,7 @@ def rebuild(store: Store, samples: Sequence[Any]) -> Round:
         stream = f"stream-{next(numbers)}"
         store.use_reducer(None)
         store.append(stream, events, 0)
-        store.use_reducer(ITEMS)
+        store.use_reducer(ITEMS if pure else COPIED_ITEMS)
         store.rebuild("empty")  # Connect before the time starts.
         started = time.perf_counter()
         state = store.rebuild(stream)

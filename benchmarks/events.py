@@ -36,6 +36,7 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("stream", f"Read a stream of {workloads.STREAM_EVENTS}", workloads.read_stream),
     ("log", f"Read a log of {workloads.LOG_EVENTS:,}", workloads.read_log),
     ("rebuild", f"Rebuild a state that grows to {workloads.REBUILD_EVENTS} items", workloads.rebuild),
+    ("rebuild", "The same without `pure=True`", partial(workloads.rebuild, pure=False)),
     ("recover", "`recover`, new operations", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled operations", partial(workloads.recover, settled=True)),
 ]

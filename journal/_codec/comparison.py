@@ -23,28 +23,35 @@ _CHANGED: Final = "would not read back equal"
 _BELOW_MICROSECONDS: Final = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
-def are_identical(values: list[Any], decoded: list[Any]) -> bool:
+def are_identical(values: list[Any], decoded: list[Any], *, with_zones: bool = False) -> bool:
     """Return true only if two lists are equal and have the same types at every depth.
 
     This is a shortcut for `check_preserved`, and returns false for classes that it does not know. It compares all
     instances of a class together, so that a large state does not need a Python call for each item.
+    With `with_zones`, equal times must also have the same time zone.
     """
     classes: list[Any] = list(map(type, values))
     if classes != list(map(type, decoded)):
         return False
-    if codec_types.SCALARS.issuperset(classes):
+    if codec_types.SCALARS.issuperset(classes) and not (with_zones and dt.datetime in classes):
         return values == decoded
     for cls in set(classes):
         selected = list(map(is_, classes, repeat(cls)))
         left, right = list(compress(values, selected)), list(compress(decoded, selected))
-        if cls in codec_types.SCALARS or issubclass(cls, Enum):
+        if with_zones and cls is dt.datetime:
+            is_same = [(each, each.tzinfo) for each in left] == [(each, each.tzinfo) for each in right]
+        elif cls in codec_types.SCALARS or issubclass(cls, Enum):
             is_same = left == right
         elif cls in (set, frozenset):
             members = set(map(type, chain(*left, *right)))
             is_same = len(members) <= 1 and members <= codec_types.SCALARS and left == right
+            if is_same and with_zones and dt.datetime in members:
+                is_same = are_identical([*map(sorted, left)], [*map(sorted, right)], with_zones=True)
         else:
             children = _children(cls, left)
-            is_same = children is not None and are_identical(children, _children(cls, right) or [])
+            is_same = children is not None and are_identical(
+                children, _children(cls, right) or [], with_zones=with_zones
+            )
         if not is_same:
             return False
     return True

@@ -1,7 +1,7 @@
 """The application's reducer, `validate`, `authorize` and `upcast` hooks.
 
 Hooks must be pure, because they may run under the writer lock and more than once. Each call receives freshly decoded
-arguments, so mutating them has no effect.
+arguments, so mutating them has no effect. The exception is the replay of a `Reducer` that is declared `pure`.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, Protocol, TypeVar
 
 import msgspec
 
+from journal._codec.comparison import are_identical
 from journal._codec.payloads import Codec, ValueRejectedError
 from journal._core.log.schemas import Schema
 from journal._core.log.streams import Epoch
@@ -51,10 +52,15 @@ class Reducer(msgspec.Struct, frozen=True):
             never saved, so increase `version` too.
         envelope: If true, `apply` receives an `Envelope`, which has the operation with its number, ID, actor and time.
             The journal's `validate` and `authorize` still receive the bare operation.
+        pure: Set it to compute a large state faster, without a copy for each stored event. It declares that `apply`
+            modifies neither argument, and returns a state that reads back with exactly the same types. An append
+            raises `InvalidOperationError` if that is false. Events that this reducer did not append are checked less
+            thoroughly. Changing `pure` needs no new `version`.
         type: The type of the state. The state is stored as JSON of at most 16 MiB, and read back as this type.
 
     Raises:
-        TypeError: A function has the wrong signature, a number is not an `int`, or `envelope` is not a `bool`.
+        TypeError: A function has the wrong signature, a number is not an `int`, or `envelope` or `pure` is not a
+            `bool`.
         ValueError: `snapshot_every` is less than 1, or `version` is negative.
     """
 
@@ -65,10 +71,12 @@ class Reducer(msgspec.Struct, frozen=True):
     version: int = 1
     upgrade: Callable[[Any], Any] | None = None
     envelope: bool = False
+    pure: bool = False
 
     def __post_init__(self) -> None:
         _check_reducer_functions(self, is_async=True)  # `open` rejects coroutine functions, as for the other hooks
         check_bool(self.envelope, "Reducer: envelope")
+        check_bool(self.pure, "Reducer: pure")
         check_int(self.snapshot_every, "Reducer: snapshot_every", 1)
         check_int64(self.version, "Reducer: version", 0)
 
@@ -171,13 +179,25 @@ class Hooks:
             if result is not True:
                 raise OperationRefusedError(stream, op_id, actor, result or "rejected by authorize")
 
-    def reduce(self, subject: Subject, name: Literal["initial", "apply", "upgrade"], *arguments: object) -> bytes:
-        """Call the `Reducer` function `name`, and return the new state as JSON."""
+    def reduce(
+        self, subject: Subject, name: Literal["initial", "apply", "upgrade"], *arguments: object, is_exact: bool = False
+    ) -> bytes:
+        """Call the `Reducer` function `name`, and return the new state as JSON. See `dump_state` for `is_exact`."""
         state = self._call(subject, name, getattr(self.reducer, name), *arguments)
         try:
-            return self.state_codec.dump(state, VALUE_BYTES_MAX)[0]
+            return self.dump_state(state, is_exact=is_exact)
         except ValueRejectedError as error:
             raise _invalid(subject, f"{name} returned a state that cannot be stored: {error}") from error
+
+    def dump_state(self, state: object, *, is_exact: bool) -> bytes:
+        """Return a state as JSON. With `is_exact`, raise `ValueRejectedError` if decoding might convert a part of it."""
+        json, decoded = self.state_codec.dump(state, VALUE_BYTES_MAX)
+        if is_exact and not are_identical([state], [decoded], with_zones=True):
+            raise ValueRejectedError(
+                "pure=True needs a state that is known to read back exactly; return the declared types, "
+                "such as 0.0 for a float, with times in UTC, or remove pure=True"
+            )
+        return json
 
     def _decode(self, payload: bytes, state: bytes | None) -> tuple[Any, Any]:
         return self.schema.decode(payload), None if state is None else self.state_codec.load(state)

@@ -1,6 +1,7 @@
 """Folding operations into states, and snapshots of those states.
 
 A state is encoded and decoded after every operation, so a cached state, a snapshot and a full replay always agree.
+The replay of a pure reducer does that only once for each page, and its appends check that this makes no difference.
 A snapshot is only a cache until its stream is compacted. From then on it is the only copy of the state.
 """
 
@@ -9,11 +10,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
+from itertools import chain
 from operator import attrgetter, methodcaller
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from journal._codec.comparison import are_identical
 from journal._codec.payloads import TypeMismatchError, decode_json
 from journal._core.log.hooks import Hooks, State, as_hook
 from journal._core.log.schemas import decode_envelope
@@ -24,6 +27,9 @@ from journal._format.records import OperationRecord, SnapshotRow
 from journal._store import PAGE_RECORDS, SNAPSHOTS, Reader, decode_row, encode
 from journal.errors import CorruptRecordError, InvalidOperationError, StateErasedError
 from journal.values import Committed, Cursor, Envelope, Finding, Loaded
+
+_KEPT_BYTES_MAX: Final = 64 * 2**20
+"""Bounds the states of one page by the size of their JSON, in case they share no parts. It fits four of the largest."""
 
 
 class StaleStateError(Exception):
@@ -38,7 +44,7 @@ def load(hooks: Hooks, stream: str) -> Steps[Loaded[Any]]:
 
 def check_snapshot(hooks: Hooks, stream: str) -> Steps[Finding | None]:
     """Compare the snapshot that `load` would use with a full replay. A compacted stream cannot be checked."""
-    projector = Projector(hooks, stream)
+    projector = Projector(hooks, stream, always_copy=True)
     try:
         epoch, _, snapshot = yield Read(projector.read_start)
     except CorruptRecordError:
@@ -71,12 +77,13 @@ def read_snapshot(reader: Reader, stream: str, epoch: Epoch) -> SnapshotRow | No
 class Projector:
     """Computes the state of one stream. Methods that call the reducer must run inside `as_hook`."""
 
-    def __init__(self, hooks: Hooks, stream: str) -> None:
+    def __init__(self, hooks: Hooks, stream: str, *, always_copy: bool = False) -> None:
         if hooks.reducer is None:
             raise TypeError("load needs a reducer; open the journal with state=journal.Reducer(...)")
         self._hooks = hooks
         self._reducer = hooks.reducer
         self._stream = stream
+        self._skips_copies = hooks.reducer.pure and not always_copy
 
     def catch_up(self) -> Steps[State]:
         """Compute and cache the current state, without the writer lock."""
@@ -114,7 +121,7 @@ class Projector:
         """Apply the stored operations through a sequence, one page at a time."""
         after, is_last = state.position, False
         while state.sequence < sequence and not is_last:
-            limit = min(sequence - state.sequence, PAGE_RECORDS)
+            limit = min(sequence - state.sequence, self._page_records(state))
             page = yield Read(methodcaller("read_operations", self._stream, after, limit))
             state = yield _run_hooks(self._fold, state, page.operations)
             after, is_last = page.through, page.is_last
@@ -132,7 +139,7 @@ class Projector:
                 raise StaleStateError
             return self.initial(epoch)
         if state.sequence < sequence:
-            page = reader.read_operations(self._stream, state.position, PAGE_RECORDS)
+            page = reader.read_operations(self._stream, state.position, self._page_records(state))
             if len(page.operations) < sequence - state.sequence:
                 raise StaleStateError
             state = self._fold(state, page.operations)
@@ -158,7 +165,17 @@ class Projector:
 
     def apply_new(self, state: State, record: OperationRecord, offset: int) -> State:
         """Apply an uncommitted operation. The result has `offset` as a relative position; see `SnapshotRow`."""
-        json = self._apply(state.json, self._hooks.schema.decode(record.payload), record, state.sequence + 1, None)
+        hooks, is_pure = self._hooks, self._reducer.pure
+        value, operation = hooks.state_codec.load(state.json), hooks.schema.decode(record.payload)
+        fingerprint = hooks.schema.fingerprint(operation) if is_pure else None
+        argument = self._argument(operation, record, state.sequence + 1)
+        json = hooks.reduce((self._stream, record.op_id, None), "apply", value, argument, is_exact=is_pure)
+        if is_pure and (
+            hooks.schema.fingerprint(operation) != fingerprint
+            or not are_identical([value], [hooks.state_codec.load(state.json)])
+        ):
+            reason = "apply modified the state or the operation that it received; change a copy, or remove pure=True"
+            raise InvalidOperationError(self._stream, record.op_id, reason)
         return State(state.epoch, state.sequence + 1, offset, json, state.snapshot_due)
 
     def snapshot_if_due(self, reader: Reader, epoch: Epoch, state: State) -> tuple[State, list[tuple[bytes, bytes]]]:
@@ -216,23 +233,49 @@ class Projector:
         raise CorruptRecordError(None, reason, stream=self._stream, advice=advice)
 
     def _fold(self, state: State, operations: list[bytes]) -> State:
-        for envelope in map(decode_envelope, operations):
-            sequence, position = state.sequence + 1, envelope.position
+        envelopes = list(map(decode_envelope, operations))
+        for sequence, envelope in enumerate(envelopes, state.sequence + 1):
             if envelope.repeated or (envelope.epoch, envelope.sequence) != (state.epoch, sequence):
-                raise CorruptRecordError(position, f"operation {sequence} is missing", stream=self._stream)
-            operation = self._hooks.schema.decode_operation(envelope).operation
-            json = self._apply(state.json, operation, envelope, sequence, position)
-            state = State(state.epoch, sequence, position, json, state.snapshot_due)
+                raise CorruptRecordError(envelope.position, f"operation {sequence} is missing", stream=self._stream)
+        if self._skips_copies and len(envelopes) > 1:
+            with contextlib.suppress(Exception):  # The loop below gets the right state, or names the failed operation.
+                return self._fold_without_copies(state, envelopes)
+        for envelope in envelopes:
+            subject = (self._stream, envelope.op_id, envelope.position)
+            json = self._hooks.reduce(
+                subject, "apply", self._hooks.state_codec.load(state.json), self._stored_argument(envelope)
+            )
+            state = replace(state, sequence=envelope.sequence, position=envelope.position, json=json)
         return state
 
-    def _apply(
-        self, json: bytes, operation: Any, source: OperationRecord | Committed, sequence: int, position: int | None
-    ) -> bytes:
-        """Return the state after one more operation. `position` is `None` if that is not committed yet."""
+    def _fold_without_copies(self, state: State, envelopes: list[Committed]) -> State:
+        """Pass each result of `apply` straight to its next call. Raise if the reducer turns out not to be pure.
+
+        Another reducer may have appended these operations, so each state is computed again. It differs if a later call
+        has modified it. The comparison is quick, because both results share their old parts.
+        """
+        apply, load_state = self._reducer.apply, self._hooks.state_codec.load
+        values = [load_state(state.json)]
+        for envelope in envelopes:
+            values.append(apply(values[-1], self._stored_argument(envelope)))
+        json = self._hooks.dump_state(values[-1], is_exact=True)
+        again = chain([load_state(state.json)], map(apply, values, map(self._stored_argument, envelopes)))
+        if any(first != second for first, second in zip(values, again, strict=True)):
+            raise ValueError("apply modified a state")
+        return replace(state, sequence=envelopes[-1].sequence, position=envelopes[-1].position, json=json)
+
+    def _page_records(self, state: State) -> int:
+        """Return how many operations to fold at once. `_fold_without_copies` keeps a state in memory for each."""
+        return min(PAGE_RECORDS, _KEPT_BYTES_MAX // len(state.json)) if self._skips_copies else PAGE_RECORDS
+
+    def _stored_argument(self, envelope: Committed) -> Any:
+        return self._argument(self._hooks.schema.decode_operation(envelope).operation, envelope, envelope.sequence)
+
+    def _argument(self, operation: Any, source: OperationRecord | Committed, sequence: int) -> Any:
+        """Return the second argument of `apply`."""
         if self._reducer.envelope:
-            operation = Envelope(operation, sequence, source.op_id, source.actor, source.at)
-        state = self._hooks.state_codec.load(json)
-        return self._hooks.reduce((self._stream, source.op_id, position), "apply", state, operation)
+            return Envelope(operation, sequence, source.op_id, source.actor, source.at)
+        return operation
 
     def _check_sequence(self, state: State, sequence: int) -> None:
         if state.sequence != sequence:
