@@ -241,6 +241,8 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
         new_call: The call that the replay was about to make instead of `missing_call`. It is `None` if the replay was
             about to complete, or if there is no `missing_call`.
         changed_arguments: If both are calls of one function, the names of the compared arguments that differ.
+        accept_choices: The values of `accept_changes` that apply to a retry of this job: `True`, `"as-new"` or both.
+            It is empty unless the job is parked as `diverged`.
         published: The last value that the job has passed to `App.publish` under each name, as plain JSON.
     """
 
@@ -257,6 +259,7 @@ class JobDetail(msgspec.Struct, _Response, frozen=True):
     missing_call: Call | None
     new_call: Call | None
     changed_arguments: list[str]
+    accept_choices: list[bool | Literal["as-new"]]
     published: dict[str, Any]
 
 

@@ -17,7 +17,13 @@ from journal._core.effects.ledger import NEVER_RAN, is_permanent, may_have_happe
 from journal._core.effects.reading import read_current_events
 from journal._core.history import linked_outcomes, operation_in_key, read_outcomes, read_versions
 from journal._core.jobs.changes import late_outcomes
-from journal._core.jobs.changes.resuming import is_repeated_by_job, is_resend_due, is_resendable, newest_first
+from journal._core.jobs.changes.resuming import (
+    accept_choices,
+    is_repeated_by_job,
+    is_resend_due,
+    is_resendable,
+    newest_first,
+)
 from journal._core.jobs.model import publications, reading as job_reading
 from journal._core.jobs.model.reading import info_of
 from journal._core.log.streams import read_stream
@@ -286,6 +292,7 @@ def job_detail(store: Store, row: Row[JobRecord]) -> JobDetail:
         missing_call=missing_call,
         new_call=new_call,
         changed_arguments=list(getattr(job.divergence, "changed", None) or ()),
+        accept_choices=accept_choices(row),
     )
 
 

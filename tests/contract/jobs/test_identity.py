@@ -261,6 +261,7 @@ def test_changed_values_are_in_the_details_of_the_job_but_not_in_its_error(site:
     assert detail.missing_call.arguments == {"to": "bob", "text": "Hello"}
     assert detail.new_call.arguments == {"to": "bob", "text": "Howdy"}
     assert detail.changed_arguments == ["text"]
+    assert detail.accept_choices == [True, "as-new"]
     assert not any(value in job.info().error for value in ("bob", "Hello", "Howdy"))
 
 

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import threading
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -170,6 +171,35 @@ def test_changed_argument_is_shown_and_accepted(collector: Collector, action: st
         form.send().raise_for_status()
     collector.app.recover()
     assert (collector.statuses(), len(collector.charges)) == ({"a": "completed"}, charges)
+
+
+def test_acceptance_that_would_park_the_job_again_is_not_offered(tmp_path: Path) -> None:
+    app, names, sent = App(tmp_path), ["ann"], []
+
+    @app.effect
+    def mail(name: str) -> None:
+        sent.append(name)
+
+    @app.handler
+    def invite(_: None) -> None:
+        for name in names:
+            mail(name)
+        app.wait_for("go")
+
+    with closing(app), mounted(app, allow_writes=True) as client:
+        job = invite.submit(None, id="a")
+        app.recover()
+        names.insert(0, "bob")
+        job.deliver("go")
+        app.recover()
+        job.retry(accept_changes=True)
+        app.recover()
+
+        form = Form(client, "job?handler=invite&id=a", action="as-new")
+        assert form.choices == ["retry", "as-new", "cancel"]
+        form.send().raise_for_status()
+        app.recover()
+    assert sent == ["ann", "bob"]
 
 
 def test_job_is_offered_only_the_actions_that_apply(collector: Collector) -> None:

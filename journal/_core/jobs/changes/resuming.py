@@ -33,6 +33,16 @@ def check_accept_changes(value: object) -> None:
         raise TypeError(f"accept_changes must be True, False or 'as-new', not {value!r}")
 
 
+def accept_choices(row: Row[JobRecord]) -> list[AcceptChanges]:
+    """Return the values of `accept_changes` that get a job past the change that has parked it."""
+    job = row.record
+    if (job.status, job.reason) != ("parked", "diverged"):
+        return []
+    if job.divergence is None or job.divergence.changed is None:
+        return [True]
+    return [True, AS_NEW] if _acceptance(row, accept_changes=True) else [AS_NEW]
+
+
 def _acceptance(row: Row[JobRecord], accept_changes: AcceptChanges) -> dict[str, Any]:
     """Return the fields that let a `diverged` job go on. They accept only the kind of change that has parked it."""
     job, divergence = row.record, row.record.divergence
