@@ -2,9 +2,10 @@
 
 # ruff: noqa: D102 - `Store` documents the methods
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -12,6 +13,7 @@ from uuid import NAMESPACE_URL, UUID, uuid5
 
 from eventsourcing import domain
 from eventsourcing.application import AggregateNotFoundError, Application
+from eventsourcing.persistence import Tracking
 from eventsourcing.projection import ApplicationSubscription
 
 from benchmarks.event_stores import SNAPSHOT_EVERY, Store
@@ -26,12 +28,21 @@ class EventSourcing(Store):
     def __init__(self, location: str, *, functions: bool) -> None:
         tuning = {"AGGREGATE_CACHE_MAXSIZE": "1000", "POSTGRES_ENABLE_DB_FUNCTIONS": str(functions)}
         self._app = _Counters(_settings(location) | tuning)
+        self._checkpoint = 0
 
     def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
         stream_id, now = _stream_id(stream), datetime.now(UTC)
         wrapped = [
             _Happened(originator_id=stream_id, originator_version=version, timestamp=now, data=event)
             for version, event in enumerate(events, expected + 1)
+        ]
+        self._app.save(*wrapped)
+
+    def append_across(self, streams: Sequence[str], event: Any, expected: int) -> None:
+        now = datetime.now(UTC)
+        wrapped = [
+            _Happened(originator_id=_stream_id(stream), originator_version=expected + 1, timestamp=now, data=event)
+            for stream in streams
         ]
         self._app.save(*wrapped)
 
@@ -49,11 +60,31 @@ class EventSourcing(Store):
         return [event.data for event in self._app.events.get(_stream_id(stream))]
 
     def read_all(self) -> list[Any]:
-        events, start = [], 1
-        while page := self._app.notification_log.select(start, PAGE_EVENTS):
-            events += [self._app.mapper.to_domain_event(notification).data for notification in page]
-            start = page[-1].id + 1
-        return events
+        return [event for _, event in self._read_after(0)]
+
+    def _read_after(self, position: int) -> Iterator[tuple[int, Any]]:
+        while page := self._app.notification_log.select(position + 1, PAGE_EVENTS):
+            for notification in page:
+                yield notification.id, self._app.mapper.to_domain_event(notification).data
+            position = page[-1].id
+
+    @cached_property
+    def _tracking(self) -> Any:
+        return self._app.factory.tracking_recorder()
+
+    @contextmanager
+    def consuming(self, send: Callable[[Any], object]) -> Iterator[None]:
+        for position, event in self._read_after(self._tracking.max_tracking_id(self._app.name) or 0):
+            send(event)
+            self._tracking.insert_tracking(Tracking(self._app.name, position))
+        yield
+
+    @contextmanager
+    def projecting(self, apply: Callable[[Any], object]) -> Iterator[None]:
+        for position, event in self._read_after(self._checkpoint):
+            apply(event)
+            self._checkpoint = position
+        yield
 
     def follow(self) -> Iterator[Any]:
         with ApplicationSubscription(self._app) as subscription:

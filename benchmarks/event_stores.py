@@ -4,7 +4,9 @@ import sqlite3
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from functools import reduce
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any
 
@@ -61,14 +63,33 @@ class Store(ABC):
         """Call `send` with each event after the cursor that has not been sent, and return the next cursor."""
         raise NotImplementedError
 
+    def append_across(self, streams: Sequence[str], event: Any, expected: int) -> None:
+        """Append an event in one commit to several streams, each of which has `expected` events."""
+        raise NotImplementedError
+
+    def consuming(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
+        """Run a consumer that calls `send` with each new event, and records that it has done so."""
+        raise NotImplementedError
+
+    def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
+        """Run a consumer that calls `apply` with each new event, for a read model with its checkpoint in memory."""
+        raise NotImplementedError
+
     def follow(self) -> Iterator[Any]:
         """Yield all events, and wait for more."""
         raise NotImplementedError
 
 
+def intents(send: Callable[[Any], object], committed: journal.Committed) -> list[journal.Intent]:
+    """Return one effect, which sends the event."""
+    key = committed.effect_key("send")
+    return [journal.Intent(key, run=lambda: send(committed.operation), reconcile=lambda _: None)]
+
+
 class _Journal(Store):
     def __init__(self, location: str) -> None:
         self._location = location
+        self._checkpoint = 0
         self._journal = journal.open(location)
 
     def use_reducer(self, reducer: journal.Reducer | None) -> None:
@@ -97,14 +118,35 @@ class _Journal(Store):
         return list(self._journal.load(stream).state)
 
     def recover(self, cursor: int, send: Callable[[Any], str]) -> int:
-        def intents(committed: journal.Committed) -> list[journal.Intent]:
-            key = committed.effect_key("send")
-            return [journal.Intent(key, run=lambda: send(committed.operation), reconcile=lambda _: None)]
-
-        settled = self._journal.recover(cursor, intents=intents)
+        settled = self._journal.recover(cursor, intents=partial(intents, send))
         if settled.stopped:
             raise RuntimeError(f"recovery stopped: {settled.stopped}")
         return settled
+
+    def append_across(self, streams: Sequence[str], event: Any, expected: int) -> None:
+        operations = [(stream, str(expected), event) for stream in streams]
+        self._journal.append_across(operations, expected=dict.fromkeys(streams, expected))
+
+    def consuming(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
+        return self._running(partial(self._journal.consume, "mail", intents=partial(intents, send), start="beginning"))
+
+    def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
+        def apply_page(page: list[journal.Committed]) -> None:
+            for committed in page:
+                apply(committed.operation)
+            self._checkpoint = page[-1].position
+
+        return self._running(
+            partial(self._journal.project, "view", apply=apply_page, checkpoint=lambda: self._checkpoint)
+        )
+
+    @contextmanager
+    def _running(self, consumer: Callable[[], None]) -> Iterator[None]:
+        with ThreadPoolExecutor(1) as pool, self._journal:  # Closing the journal stops the consumer.
+            running = pool.submit(consumer)
+            yield
+        running.result()
+        self._journal = journal.open(self._location)
 
     def follow(self) -> Iterator[Any]:
         return (committed.operation for committed in self._journal.follow(after=0))

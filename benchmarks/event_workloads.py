@@ -5,6 +5,7 @@ checks its results outside the measured time. `samples` are the events to store,
 """
 
 import itertools
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -23,6 +24,9 @@ BATCH_EVENTS = 100
 STREAM_EVENTS = 50
 LOG_EVENTS = 1_000
 REBUILD_EVENTS = 400
+PROJECTED_EVENTS = 2_000
+TIMEOUT_SECONDS = 60
+"""Long enough for a consumer or a process to start on a busy machine."""
 
 
 def take(samples: Sequence[Any], count: int, start: int = 0) -> list[Any]:
@@ -72,6 +76,27 @@ def append(store: Store, samples: Sequence[Any], *, threads: int = 1, batch: int
     return run
 
 
+def append_across(store: Store, samples: Sequence[Any]) -> Round:
+    """Append to two streams in each commit."""
+    numbers, events = itertools.count(), itertools.cycle(samples)
+
+    def run() -> float:
+        streams = [f"stream-{next(numbers)}" for _ in range(2)]
+        stored: list[Any] = []
+
+        def call() -> None:
+            event = next(events)
+            store.append_across(streams, event, len(stored))
+            stored.append(event)
+
+        rate = _rate(store, call, lambda: None)
+        for stream in streams:
+            check(store, store.read(stream), stored)
+        return rate * len(streams)
+
+    return run
+
+
 def decide(store: Store, samples: Sequence[Any]) -> Round:
     """Load a stream's state, and append on the condition that the stream has not changed."""
     store.use_reducer(COUNT)
@@ -112,6 +137,34 @@ def rebuild(store: Store, samples: Sequence[Any], *, pure: bool = True) -> Round
         state = store.rebuild(stream)
         seconds = time.perf_counter() - started
         check(store, state, events)
+        return len(events) / seconds
+
+    return run
+
+
+def catch_up(store: Store, samples: Sequence[Any], *, effects: bool) -> Round:
+    """Start a consumer, and wait until it has handled a backlog. It runs an effect per event or keeps a read model."""
+    events = take(samples, BATCH_EVENTS if effects else PROJECTED_EVENTS)
+    running = store.consuming if effects else store.projecting
+    numbers = itertools.count()
+
+    def run() -> float:
+        handled, finished, seconds = [], threading.Event(), 0.0
+
+        def handle(event: Any) -> str:
+            nonlocal seconds
+            handled.append(event)
+            if len(handled) == len(events):
+                seconds = time.perf_counter() - started
+                finished.set()
+            return "receipt"
+
+        store.append(f"stream-{next(numbers)}", events, 0)
+        store.read("empty")  # Connect before the time starts.
+        started = time.perf_counter()
+        with running(handle):
+            finished.wait(TIMEOUT_SECONDS)
+        check(store, handled, events)
         return len(events) / seconds
 
     return run

@@ -1,14 +1,13 @@
 """The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
 
 import itertools
+import logging
 import multiprocessing
 import random
 import secrets
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -18,20 +17,20 @@ from typing import Any
 
 import msgspec
 
-from benchmarks import event_workloads as workloads, measure, servers
+import journal
+from benchmarks import event_history, event_workloads as workloads, measure, servers
 from benchmarks.event_stores import Store, open_store
 from benchmarks.event_workloads import Round, check, take
 from tests.support.postgres import programs, sql, with_schema
 
 SMALL_EVENTS = [{"type": "deposited", "cents": number, "reference": f"payment-{number}"} for number in range(1_000)]
 FOLLOWED_PER_SECOND = 5
-FOLLOWER_TIMEOUT_SECONDS = 60
-"""Long enough for a process to start on a busy machine."""
 
 WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("append", "Append", workloads.append),
     ("threads", f"Append from {workloads.THREADS} threads", partial(workloads.append, threads=workloads.THREADS)),
     ("batch", f"Append {workloads.BATCH_EVENTS} at once", partial(workloads.append, batch=workloads.BATCH_EVENTS)),
+    ("across", "Append to two streams at once", workloads.append_across),
     ("decide", "Load, decide, append", workloads.decide),
     ("stream", f"Read a stream of {workloads.STREAM_EVENTS}", workloads.read_stream),
     ("log", f"Read a log of {workloads.LOG_EVENTS:,}", workloads.read_log),
@@ -39,8 +38,18 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("rebuild", "The same without `pure=True`", partial(workloads.rebuild, pure=False)),
     ("recover", "`recover`, new operations", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled operations", partial(workloads.recover, settled=True)),
+    ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
+    ("project", "`project`", partial(workloads.catch_up, effects=False)),
 ]
 """The name for `--only`, the label and the function of each row."""
+WEBHOOK_PARTS = {"append", "threads", "batch", "stream"}
+MISSING_PARTS = {
+    "journal": set(),
+    "eventsourcing": {"recover"},
+    "eventsourcing with functions": {"recover"},
+    "SQLite": {"across", "consume", "project"},
+    "bare LMDB": {"across", "consume", "project", "recover"},
+}
 
 
 @dataclass(frozen=True)
@@ -52,25 +61,28 @@ class Comparison:
     systems: Sequence[str]
     url: str = ""
 
-    def run(self, *, with_open: bool) -> None:
-        """Print the tables, with the rows that match `--only`."""
+    def run(self, *, is_nearest: bool) -> None:
+        """Print the tables, with the rows that match `--only`. Some are measured only at the shortest distance."""
         print(f"\n## {self.title}\n\n{measure.flush_time(self.options.disk)}")
         if self.url:
             print(servers.round_trip_time(self.url))
         self._rates("small events", SMALL_EVENTS)
-        self._rates("webhooks", self.options.webhooks)
+        if is_nearest:
+            self._rates("webhooks", self.options.webhooks)
         if self.options.selects("follow"):
             self._follow()
-        if with_open and self.options.selects("open"):
+        if is_nearest and self.options.selects("history"):
+            self._history()
+        if is_nearest and self.options.selects("open"):
             self._open()
 
     def _rates(self, kind: str, samples: Sequence[Any]) -> None:
         rows = []
         for part, label, workload in WORKLOADS:
-            if not self.options.selects(part) or (part == "rebuild" and samples is not SMALL_EVENTS):
+            if not self.options.selects(part) or (part not in WEBHOOK_PARTS and samples is not SMALL_EVENTS):
                 continue
             self._progress(f"{label} ({kind})")
-            systems = [system for system in self.systems if part != "recover" or system in {"journal", "SQLite"}]
+            systems = [system for system in self.systems if part not in MISSING_PARTS[system]]
             with ExitStack() as stack:
                 cases = {}
                 for system in systems:
@@ -95,16 +107,39 @@ class Comparison:
             )
         self._print("Milliseconds from the call of `append` to a follower in another process. Lower is better.", [row])
 
+    def _history(self) -> None:
+        self._progress("History")
+        quiet = logging.getLogger(__name__)
+        quiet.setLevel(logging.ERROR)  # Each passed effect logs a warning.
+        few, many = (2, 20) if self.options.quick else (20, 200)
+        rows = []
+        for label, prepare in event_history.HISTORIES.items():
+            with ExitStack() as stack:
+                cases = {}
+                for count in (few, many):
+                    opened = stack.enter_context(journal.open(self._new_location(stack), logger=quiet))
+                    prepare(opened, count)
+                    cases[count] = partial(event_history.request_ms, opened)
+                times = measure.in_rounds(cases, self.options.rounds)
+            ratio = measure.ratios(times[many], times[few])
+            medians = [f"{median(series):.2f}" for series in times.values()]
+            rows.append([label, *medians, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), 1.4)])
+        measure.print_table(
+            "Milliseconds for a request that calls `append`, `recover` and `save_cursor`. Lower is better.",
+            ["History", f"After {few}", f"After {many}", *measure.RATIO_COLUMNS],
+            rows,
+        )
+
     def _open(self) -> None:
         rows = []
-        for count in [1_000] if self.options.quick else [1_000, 1_000_000]:
+        for count in [1_000] if self.options.quick else [1_000, 50_000]:
             with ExitStack() as stack:
                 locations = {system: self._new_location(stack) for system in self.systems}
                 self._progress(f"Store {count:,} events")
-                with ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn")) as pool:
-                    list(pool.map(partial(_fill, count=count), locations, locations.values()))
+                for system, location in locations.items():
+                    _fill(system, location, count)
                 cases = {system: partial(_open_ms, system, location) for system, location in locations.items()}
-                rows.append(self._row(f"{count:,} events", cases, ".2f"))
+                rows.append(self._row(f"{count:,} events", cases, ".2f", repeats=3))
         self._print(
             f"Milliseconds to open a store and read a stream of {workloads.STREAM_EVENTS}. Lower is better.", rows
         )
@@ -152,7 +187,7 @@ def _followed(system: str, location: str, pause_seconds: float) -> Iterator[Roun
         events = take(SMALL_EVENTS, 1, sequence)
         started = time.monotonic()
         store.append("stream", events, sequence)
-        if not receiver.poll(FOLLOWER_TIMEOUT_SECONDS):
+        if not receiver.poll(workloads.TIMEOUT_SECONDS):
             raise TimeoutError(f"the follower of {system} received no event")
         arrived, event = receiver.recv()
         check(store, [event], events)
@@ -177,8 +212,6 @@ def _report_arrivals(system: str, location: str, sender: Connection) -> None:
 def _fill(system: str, location: str, count: int) -> None:
     with closing(open_store(system, location)) as store:
         for stored in range(0, count, len(SMALL_EVENTS)):
-            if stored and stored % 100_000 == 0:
-                print(f"  {system}: {stored:,} events", file=sys.stderr)
             store.append(f"stream-{stored}", SMALL_EVENTS, 0)
         store.append("last", SMALL_EVENTS[: workloads.STREAM_EVENTS], 0)
     if location.startswith("postgresql:"):
@@ -201,7 +234,7 @@ def run(options: measure.Options) -> None:
     if version := measure.installed_version("eventsourcing"):
         print(f"For local files, the journal uses LMDB and eventsourcing {version} uses SQLite.")
         systems.append("eventsourcing")
-    Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"]).run(with_open=True)
+    Comparison(options, "Local files", [*systems, "SQLite", "bare LMDB"]).run(is_nearest=True)
     if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the events on PostgreSQL, which need psycopg and a PostgreSQL installation.")
         return
@@ -212,4 +245,4 @@ def run(options: measure.Options) -> None:
             title = f"PostgreSQL with a delay of {milliseconds:g} ms" if milliseconds else "PostgreSQL"
             with servers.distant(cluster, milliseconds) as url:
                 comparison = Comparison(options, title, systems, url)
-                comparison.run(with_open=milliseconds == min(options.round_trips_ms))
+                comparison.run(is_nearest=milliseconds == min(options.round_trips_ms))

@@ -1,0 +1,48 @@
+"""A request's time in a journal that has compacted streams or passed effects."""
+
+import time
+from functools import partial
+from statistics import median
+
+from benchmarks.event_stores import intents
+from journal import Journal
+
+REQUESTS = 30
+CURSOR = "mail"
+
+
+def _compact_streams(journal: Journal, count: int) -> None:
+    streams = [f"old-{number}" for number in range(count)]
+    journal.append_across((stream, "1", "event") for stream in streams)
+    for committed in list(journal.read()):
+        journal.compact(committed.stream, committed.position)
+    journal.save_cursor(CURSOR, journal.head())
+
+
+def _pass_effects(journal: Journal, count: int) -> None:
+    journal.append_all("old", [(str(number), "event") for number in range(count)])
+    cursor = journal.recover(intents=partial(intents, str), on_unresolved="pass")
+    journal.save_cursor(CURSOR, cursor)
+
+
+HISTORIES = {"Compacted streams": _compact_streams, "Passed effects": _pass_effects}
+
+
+def request_ms(journal: Journal) -> float:
+    """Return the median time to append an event, run its effect and save the cursor."""
+    sent, times = [], []
+
+    def send(event: int) -> str:
+        sent.append(event)
+        return "receipt"
+
+    cursor: int = journal.cursor(CURSOR)
+    for number in range(REQUESTS):
+        started = time.perf_counter()
+        journal.append("orders", number, op_id=str(cursor))
+        cursor = journal.recover(cursor, intents=partial(intents, send))
+        journal.save_cursor(CURSOR, cursor)
+        times.append(time.perf_counter() - started)
+    if sent != list(range(REQUESTS)):
+        raise RuntimeError(f"the requests sent {sent} instead of each event once")
+    return median(times) * 1000
