@@ -14,7 +14,7 @@ from typing import Any
 
 from benchmarks.measure import Options
 
-SUITES = ("events", "jobs", "flow", "backlog", "retention")
+SUITES = ("events", "jobs", "lock", "flow", "backlog", "retention")
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 
 
@@ -56,7 +56,7 @@ def main() -> None:
     )
     parser.add_argument("--disk", default=tempfile.gettempdir(), help="a directory on a disk (default: %(default)s)")
     parser.add_argument("--memory", default="/dev/shm", help="a directory on tmpfs (default: %(default)s)")
-    parser.add_argument("--baseline", type=Path, help="a checkout of version 0.3 or later to compare `jobs` with")
+    parser.add_argument("--baseline", type=Path, help="a checkout of version 0.4 or later to compare `jobs` with")
     parser.add_argument(
         "--input",
         type=_json_lines,

@@ -102,15 +102,14 @@ class Fleet:
             _ask(processes, "start")
             time.sleep(_SETTLE_SECONDS)
             _ask(processes, "release")
-            for _ in self._polls(load, load.jobs, _PLAIN_EVERY_SECONDS):
-                _ask(submitters, "submit_plain")
+            self._wait_for(load, load.jobs, _PLAIN_EVERY_SECONDS, lambda: _ask(submitters, "submit_plain"))
             delays = list(itertools.chain(*_ask(submitters, "plain_delays")))
             calls = sorted(itertools.chain(*_ask(processes, "calls")))
             _ask(processes + submitters, "close")
         return Saturation(calls, delays)
 
-    def serve(self, load: Load, location: str, sample: Callable[[], object]) -> float:
-        """Return the jobs per second while the last process submits each job singly. Call `sample` meanwhile."""
+    def serve(self, load: Load, location: str) -> float:
+        """Return the jobs per second while the last process submits each job singly."""
         processes, submitter = self._processes[: load.workers], self._processes[-1:]
         for group in (submitter, processes):
             _ask(group, "open", load.system, location, load.job, load.concurrency)
@@ -118,7 +117,7 @@ class Fleet:
         _ask(processes, "release")
         started = time.perf_counter()
         _tell(submitter, "submit_singly", load.jobs, load.concurrency)
-        self._wait_for(load, load.jobs, sample)
+        self._wait_for(load, load.jobs)
         seconds = time.perf_counter() - started
         _listen(submitter)
         _ask(processes + submitter, "close")
@@ -147,16 +146,14 @@ class Fleet:
         counters = self._counters[: load.workers * worker.COUNTER.size]
         return sum(number for (number,) in worker.COUNTER.iter_unpack(counters))
 
-    def _wait_for(self, load: Load, count: int, sample: Callable[[], object] = lambda: None) -> None:
-        for _ in self._polls(load, count, 0.02):
-            sample()
-
-    def _polls(self, load: Load, count: int, pause_seconds: float) -> Iterator[None]:
+    def _wait_for(
+        self, load: Load, count: int, pause_seconds: float = 0.01, meanwhile: Callable[[], object] = lambda: None
+    ) -> None:
         deadline = time.perf_counter() + _DRAIN_SECONDS_MAX
         while self._finished(load) < count:
             if time.perf_counter() > deadline:
                 raise TimeoutError(f"the workers finished only {self._finished(load)} jobs of {load}")
-            yield
+            meanwhile()
             time.sleep(pause_seconds)
 
 

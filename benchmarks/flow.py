@@ -158,4 +158,5 @@ def run(options: measure.Options) -> None:
             places["PostgreSQL"] = stack.enter_context(servers.primary(options.disk))
         for name, part in (("rate", _rate_limit), ("children", _children), ("idle", _idle)):
             if options.selects(name):
+                measure.progress(name)
                 part(options, places)

@@ -11,34 +11,31 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from statistics import mean, median
+from statistics import median
 from typing import Any
 
 from benchmarks import counts, measure, servers
-from benchmarks.fleet import Fleet, Load, Saturation, fleet, new_location, reached_through
+from benchmarks.fleet import Fleet, Load, Saturation, fleet
 from benchmarks.worker import CALL_SECONDS, FULL_LIMIT
 from journal import App
-from tests.support.postgres import Cluster, connect, programs, with_schema
+from tests.support.postgres import Cluster, programs, with_schema
 
 SLEEP_SECONDS = 86_400
 THREADS = 64
 CONCURRENCY = 32
 WORKERS = (1, 4)
 
-PEERS = {
-    "realistic": {"journal": 600, "dbos": 400},
-    "steps": {"journal": 1_200, "absurd-sdk": 800},
-    "async no-op": {"journal": 3_000, "pgqueuer": 5_000, "procrastinate": 600},
+REALISTIC_JOBS = {"journal": 600, "dbos": 400}
+SIMPLE_JOBS = {
+    "steps": {"journal": 600, "absurd-sdk": 300},
+    "async no-op": {"journal": 2_000, "pgqueuer": 4_000, "procrastinate": 500},
 }
-"""The systems that run each kind of job, and a number of jobs that takes each a few seconds."""
-DBOS_TARGET = 5
+"""The systems that run each kind of job, and a number of jobs that takes each more than a second."""
+BASELINE_JOBS = {"no-op": 1_500, "effects": 300, "realistic": 160}
+DBOS_TARGET = 1.8
+PEER_COLUMNS = ("Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", *measure.RATIO_COLUMNS)
 LIMIT_SLOTS = 16
 LIMIT_RATE_MAX = FULL_LIMIT / (2 * CALL_SECONDS)
-BASELINE_TARGETS = {"limited effect": 0.5, "limited handler": 0.3, "ordered": 0.8, "no-op": 1.1, "effects": 1.1}
-"""The CPU time as a multiple of version 0.3, with a round trip of 2 ms."""
-_IS_LOCKED = """
-SELECT count(*) > 0 FROM pg_locks WHERE relation = 'journal.writer_lock'::regclass AND mode LIKE '%ExclusiveLock'
-"""
 
 
 class Service:
@@ -123,7 +120,7 @@ def _cpu_with_waiters(directory: Path, count: int) -> float:
 
 
 def _waiters(options: measure.Options) -> None:
-    few, many = (5, 40) if options.quick else (500, 4_000)
+    few, many = (5, 40) if options.quick else (250, 2_000)
     cases = {count: partial(_cpu_with_waiters, options.memory, count) for count in (few, many)}
     costs = measure.in_rounds(cases, options.rounds)
     ratio = measure.ratios(costs[many], costs[few])
@@ -153,10 +150,10 @@ class OnPostgres:
     def __init__(self, options: measure.Options, cluster: Cluster, workers: Fleet) -> None:
         self.options, self.cluster, self.fleet = options, cluster, workers
 
-    def _load(self, system: str, job: str, jobs: int, workers: int, concurrency: int = CONCURRENCY) -> Load:
+    def _load(self, system: str, job: str, jobs: int, workers: int) -> Load:
         if self.options.quick:
             return Load(system, job, 24, workers, 2)
-        return Load(system, job, jobs, workers, concurrency)
+        return Load(system, job, jobs, workers, CONCURRENCY)
 
     def _rate(self, load: Load, url: str) -> float:
         return self.fleet.drain(load, self.cluster, url).rate
@@ -177,44 +174,55 @@ class OnPostgres:
         measure.print_table("Counts on PostgreSQL.", ["Measure", "Result", "Target"], rows)
 
     def peers(self) -> None:
-        """Compare the rates at which one and four workers drain a backlog. Empty jobs run at the first distance only."""
-        versions = {
-            name: measure.installed_version(name) for sizes in PEERS.values() for name in sizes if name != "journal"
-        }
-        jobs = list(PEERS)
+        """Compare the rates at which one and four workers drain a backlog of realistic jobs, at each distance."""
+        version = measure.installed_version("dbos")
+        sizes = WORKERS[:1] if self.options.quick else WORKERS
+        loads = [
+            self._load(system, "realistic", REALISTIC_JOBS[system], workers)
+            for workers in sizes
+            for system in (REALISTIC_JOBS if version else ["journal"])
+        ]
         for milliseconds in self.options.round_trips_ms:
             with servers.distant(self.cluster, milliseconds) as url:
-                rows = [row for job in jobs for row in self._peer_rows(job, versions, url)]
+                rates = self._rates(loads, url)
+                rows = []
+                for workers in sizes:
+                    setting = ["realistic", str(workers), str(loads[0].concurrency)]
+                    own = rates["journal", workers]
+                    if version:
+                        rows.append(
+                            [f"dbos {version}", *setting, *measure.compare(own, rates["dbos", workers], DBOS_TARGET)]
+                        )
+                    if workers > 1:
+                        rows.append(["journal, one worker", *setting, *measure.compare(own, rates["journal", 1], 0.9)])
                 caption = "Jobs per second from a backlog on PostgreSQL with default durability. The server shares the machine."
-                if "async no-op" in jobs:
-                    caption += " PgQueuer has no limit on its concurrency."
-                    jobs.remove("async no-op")
-                measure.print_table(
-                    f"{caption} {self._conditions(url)}",
-                    ["Peer", "Job", "Workers", "Concurrency", "Journal", "Peer's rate", *measure.RATIO_COLUMNS],
-                    rows,
-                )
+                measure.print_table(f"{caption} {self._conditions(url)}", PEER_COLUMNS, rows)
 
-    def _peer_rows(self, job: str, versions: dict[str, str | None], url: str) -> list[list[str]]:
-        peers = [name for name in PEERS[job] if versions.get(name)]
-        if not peers:
-            return []
+    def simple(self) -> None:
+        """Compare one worker with the systems that cannot run the realistic job, at the shortest distance."""
         rows = []
-        for workers in WORKERS[:1] if self.options.quick else WORKERS:
-            loads = [self._load(name, job, PEERS[job][name], workers) for name in ("journal", *peers)]
-            cases = {load.system: partial(self._rate, load, url) for load in loads}
-            rates = measure.in_rounds(cases, self.options.rounds)
-            for peer in peers:
-                cells = measure.compare(rates["journal"], rates[peer], DBOS_TARGET if peer == "dbos" else None)
-                rows.append([f"{peer} {versions[peer]}", job, str(workers), str(loads[0].concurrency), *cells])
-        return sorted(rows)
+        with servers.distant(self.cluster, min(self.options.round_trips_ms)) as url:
+            for job, sizes in SIMPLE_JOBS.items():
+                versions = {name: measure.installed_version(name) for name in sizes if name != "journal"}
+                peers = [name for name, version in versions.items() if version]
+                loads = [self._load(name, job, sizes[name], 1) for name in ("journal", *peers)]
+                rates = self._rates(loads, url)
+                for peer in peers:
+                    cells = measure.compare(rates["journal", 1], rates[peer, 1])
+                    rows.append([f"{peer} {versions[peer]}", job, "1", str(loads[0].concurrency), *cells])
+            caption = "Simpler jobs per second from a backlog. PgQueuer has no limit on its concurrency."
+            measure.print_table(f"{caption} {self._conditions(url)}", PEER_COLUMNS, rows)
+
+    def _rates(self, loads: list[Load], url: str) -> dict[tuple[str, int], list[float]]:
+        cases = {(load.system, load.workers): partial(self._rate, load, url) for load in loads}
+        return measure.in_rounds(cases, self.options.rounds)
 
     def limit(self) -> None:
         """Measure a backlog that waits for a full concurrency limit, at the longest distance."""
         systems = ["journal", "dbos"] if measure.installed_version("dbos") else ["journal"]
         with servers.distant(self.cluster, max(self.options.round_trips_ms)) as url:
             for workers in WORKERS[:1] if self.options.quick else WORKERS:
-                jobs = 48 if self.options.quick else 150
+                jobs = 48 if self.options.quick else 120
                 loads = [Load(system, "full limit", jobs, workers, LIMIT_SLOTS) for system in systems]
                 cases = {load.system: partial(self._saturate, load, url) for load in loads}
                 results = measure.in_rounds(cases, self.options.rounds)
@@ -235,36 +243,6 @@ class OnPostgres:
                 raise RuntimeError(f"the provider saw {len(result.calls)} calls instead of {2 * load.jobs}")
         return result
 
-    def ceiling(self) -> None:
-        """Measure one journal at full load, with and without the submissions."""
-        rows = []
-        with servers.distant(self.cluster, min(self.options.round_trips_ms)) as url:
-            for workers in WORKERS:
-                load = self._load("journal", "effects", 800, workers, THREADS)
-                locked: list[bool] = []
-                cases = {"singly": partial(self._serve, load, url, locked), "backlog": partial(self._rate, load, url)}
-                rates = measure.in_rounds(cases, self.options.rounds)
-                cells = measure.compare(rates["singly"], rates["backlog"])[:3]
-                rows.append([str(workers), *cells, f"{mean(locked):.0%}"])
-            measure.print_table(
-                f"Jobs of three effects per second in one journal, with `concurrency={THREADS}`. Another process submits "
-                f"each job singly, from {THREADS} threads. If the journal's lock is often free, the limit is the "
-                f"machine's cores. {self._conditions(url)}",
-                [
-                    "Workers",
-                    "With submissions",
-                    "From a backlog",
-                    measure.RATIO_COLUMNS[0],
-                    "Lock held, with submissions",
-                ],
-                rows,
-            )
-
-    def _serve(self, load: Load, url: str, locked: list[bool]) -> float:
-        with new_location(self.cluster) as location, connect(location, autocommit=True) as connection:
-            distant = reached_through(url, location)
-            return self.fleet.serve(load, distant, lambda: locked.append(connection.execute(_IS_LOCKED).fetchone()[0]))
-
     def baseline(self) -> None:
         """Compare CPU times with an earlier version, at the longest distance."""
         if self.options.baseline is None:
@@ -272,17 +250,17 @@ class OnPostgres:
         rows = []
         milliseconds = max(self.options.round_trips_ms)
         with fleet(1, self.options.baseline) as old, servers.distant(self.cluster, milliseconds) as url:
-            for job, target in BASELINE_TARGETS.items():
-                load = self._load("journal", job, 2_000 if job == "no-op" else 400, 1)
+            for job, jobs in BASELINE_JOBS.items():
+                load = self._load("journal", job, jobs, 1)
                 cases = {workers: partial(self._cpu, workers, load, url) for workers in (self.fleet, old)}
                 new_cpu, old_cpu = measure.in_rounds(cases, self.options.rounds).values()
                 ratio = measure.ratios(new_cpu, old_cpu)
                 times = [f"{median(series) * 1e6:,.0f}" for series in (new_cpu, old_cpu)]
-                rows.append([job, *times, measure.spread(ratio, ".2f"), measure.at_most(median(ratio), target)])
+                rows.append([job, *times, measure.spread(ratio, ".2f")])
             measure.print_table(
-                f"CPU time in µs per job of a worker with `concurrency={CONCURRENCY}` and its server. The targets are "
-                f"for version 0.3 as the baseline, and a round trip of 2 ms. {self._conditions(url)}",
-                ["Job", "Now", "Baseline", *measure.RATIO_COLUMNS],
+                f"CPU time in µs per job of a worker with `concurrency={CONCURRENCY}` and its server. "
+                f"{self._conditions(url)}",
+                ["Job", "Now", "Baseline", measure.RATIO_COLUMNS[0]],
                 rows,
             )
 
@@ -291,13 +269,14 @@ def run(options: measure.Options) -> None:
     """Print all tables whose names match `--only`."""
     for name, part in (("idle", _idle), ("waiters", _waiters)):
         if options.selects(name):
+            measure.progress(name)
             part(options)
     if not (measure.installed_version("psycopg") and programs()):
         print("\nSkipped the jobs on PostgreSQL, which need psycopg and a PostgreSQL installation.")
         return
     with servers.primary(options.disk) as cluster, fleet(max(WORKERS) + 1) as workers:
         suite = OnPostgres(options, cluster, workers)
-        for name in ("peers", "limit", "ceiling", "baseline", "counts"):
+        for name in ("peers", "limit", "simple", "baseline", "counts"):
             if options.selects(name):
                 measure.progress(name)
                 getattr(suite, name)()

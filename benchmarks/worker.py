@@ -76,19 +76,12 @@ class Journal:
 
         self._app = app = App(location, concurrency=concurrency)
         self._plain_jobs: list[Any] = []
-        options: dict[str, Any] = {}
         calls: list[Any] = []
         match job:
             case "steps":
                 calls = [app.step(name=name)(_send) for name in ("charge", "ship", "mail")]
             case "effects":
                 calls = [app.effect(name=name)(_send) for name in ("charge", "ship", "mail")]
-            case "limited effect":
-                calls = [app.effect(name="charge", limit=app.limit("provider", concurrency=LIMIT))(_send)]
-            case "limited handler":
-                options["limit"] = app.limit("provider", concurrency=LIMIT)
-            case "ordered":
-                options["ordered_by"] = str
             case "full limit":
                 limit = app.limit("provider", concurrency=FULL_LIMIT)
                 calls = [app.effect(name=name, limit=limit)(progress.call_provider) for name in ("charge", "ship")]
@@ -112,7 +105,7 @@ class Journal:
         async def work_async(order: int) -> None:
             work(order)
 
-        self._work = app.handler("orders", name="work", **options)(work_async if job == "async no-op" else work)
+        self._work = app.handler("orders", name="work")(work_async if job == "async no-op" else work)
         app.journal.head()
 
     def submit(self, orders: range) -> None:

@@ -12,6 +12,7 @@ CHART = pathlib.Path(__file__).parent / "peers.svg"
 
 ROW = re.compile(r"^\| dbos (\S+) \| realistic \| (\d+) \| (\d+) \| (\d+) \| (\d+) \|", re.MULTILINE)
 ROUND_TRIP = re.compile(r"One round trip took ([\d.]+) ms")
+SEVERAL_ROUNDS = re.compile(r"Rounds: (?!1\.)(\d+)")
 
 WIDTH = 760
 MARGIN = 20
@@ -66,9 +67,11 @@ def render(output: str) -> str:
         y += PAIR_HEIGHT
 
     machine = output.partition(";")[0]
+    rounds = SEVERAL_ROUNDS.search(output)
+    runs = f"Medians of {rounds[1]} rounds" if rounds else "Single runs"
     caption = (
         "Each job runs a step, two effects under a concurrency limit, and a short sleep. "
-        f"Each worker runs {results[0].concurrency} jobs at once. Single runs, with PostgreSQL on the same machine: {machine}."
+        f"Each worker runs {results[0].concurrency} jobs at once. {runs}, with PostgreSQL on the same machine: {machine}."
     )
     for words in textwrap.wrap(caption, CAPTION_CHARS_MAX):
         y += LINE_HEIGHT
