@@ -113,7 +113,7 @@ def test_guides_to_jobs_avoid_the_terms_of_the_event_journal() -> None:
     sections = ("jobs", "integrations", "examples", "production")
     guides = {page for section in sections for page in (ROOT / "docs" / section).rglob("*.md")}
     guides -= {
-        ROOT / "docs" / "production" / name for name in ("back-up.md", "observe.md", "upgrade.md")
+        ROOT / "docs" / "production" / name for name in ("back-up.md", "observe.md", "performance.md", "upgrade.md")
     }  # for both APIs
     terms = re.compile(r"(?<!journal store )\b(?:epoch|position|cursor|owner)s?\b")  # `owners` is also a command.
 
