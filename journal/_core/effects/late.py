@@ -9,7 +9,7 @@ from journal._core import tombstones
 from journal._core.effects.ledger import advance, phase_of, read_state, row_keys
 from journal._core.effects.reading import read_events
 from journal._core.requests import Context, Steps
-from journal._format.records import ACCEPTED, AT_MOST_ONCE, LATE, PRECEDING, VIA_RUN, EffectEntry
+from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECEDING, VIA_RUN, EffectEntry
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[EffectEntry, EffectEntry]
@@ -39,7 +39,7 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
     """Return the decision that commits an event which `postpone` queued.
 
     If the intent is still open, the event ends it. If a failover lost the intent of a successful run, both are written.
-    Otherwise a run's outcome is added to the history as `LATE`, unless it is already recorded.
+    Otherwise a run's outcome or a withdrawal is added to the history as `LATE`, unless it is already recorded.
     """
     intent, ending = unsent
 
@@ -60,19 +60,26 @@ def commit_decision(ctx: Context, unsent: Unsent) -> _store.Decision:
                     first = replace(intent, previous=state.position if state else 0, operation=0, request=None)
                     last = replace(ending, previous=PRECEDING, operation=0, request=None)
                     write = advance(state, [first, last], _store.SpaceClass.OUTCOME)
-                elif ending.via is VIA_RUN:
-                    event = _as_late(ending)
-                    is_recorded = state and any(row.record == ending for row in read_events(reader, state))
-                    if not is_recorded and not any(reader.get(_store.index_keys(event))):
-                        write.records = [event]
+                elif _is_unreported(reader, state, unsent):
+                    write.records = [_as_late(ending)]
         write.answer = unsent
         return write
 
     return _store.Decision(decide)
 
 
+def _is_unreported(reader: _store.Reader, state: _store.Row[EffectEntry] | None, unsent: Unsent) -> bool:
+    """Return whether an event tells how an attempt has ended, and the history lacks it."""
+    intent, ending = unsent
+    events = [row.record for row in read_events(reader, state)] if state else []
+    # If a withdrawn intent was never committed, its number may belong to another attempt, which did run.
+    is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in events)
+    is_recorded = any(event == replace(ending, previous=event.previous) for event in events)
+    return is_outcome and not is_recorded and not any(reader.get(_store.index_keys(_as_late(ending))))
+
+
 def _as_late(ending: EffectEntry) -> EffectEntry:
-    return replace(ending, phase=LATE, previous=0, reason=ending.phase.label)
+    return replace(ending, phase=LATE, previous=0, via=VIA_RUN, reason=ending.phase.label)
 
 
 def _after_pruning(reader: _store.Reader, ending: EffectEntry) -> _store.Write | None:

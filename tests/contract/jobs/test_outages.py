@@ -245,6 +245,18 @@ def test_late_failure_settles_an_uncertain_effect_and_wakes_its_job(cluster: Sit
     assert (job.result(0), cluster.admin.status().needs_operator) == ("second", False)
 
 
+def test_late_failure_that_arrives_just_before_its_job_is_parked_wakes_it(cluster: Site) -> None:
+    slow_logger = BlockingStub()
+    cluster.logger.on_line = lambda line: slow_logger() if line.event == "effect_uncertain" else None
+    with cut_off(cluster, result=NotPerformed()) as job:
+        parking = BackgroundCall(cluster.app.recover)
+        slow_logger.wait_until_entered()
+    slow_logger.open()
+    parking.result()
+    cluster.run()
+    assert status(job) == COMPLETED
+
+
 def test_late_failure_leaves_an_effect_to_the_operator_if_its_job_went_on(cluster: Site) -> None:
     with cut_off(cluster, result=NotPerformed(), on_uncertain="continue") as job:
         cluster.recover()

@@ -5,18 +5,20 @@ import itertools
 import os
 import random
 import time
+from typing import Any
 
 import pytest
 
-from journal import Accepted
+from journal import Accepted, App
 from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
+from journal.testing import ManualClock
 from tests.faults.crash.support.processes import Processes
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open, eventually
 from tests.faults.postgres.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.journals import leave_open, phases, sum_reducer
-from tests.support.postgres import Cluster, connect
+from tests.support.postgres import Cluster, connect, sql
 from tests.support.provider import FileProvider
 from tests.support.threads import BackgroundCall, wait_for, wait_until
 
@@ -166,3 +168,48 @@ def test_racing_processes_run_each_effect_once_through_kills_and_crashes(
     assert results == [stored[: len(result)] for result in results]
     assert (j.head(), j.load("s").state.n) == (3 * count, count)
     print(f"{route}: {count} effects, {kills} killed connections, {crashes} crashes")
+
+
+@pytest.mark.parametrize("reply", ["lost", "delayed"])
+def test_job_continues_if_a_silent_worker_never_ran_its_uncertain_effect(
+    cluster: Cluster, proxy: Proxy, reply: str
+) -> None:
+    """The reply to the intent's commit is lost, or comes when another job has used up the rate."""
+    clock, stall = ManualClock(), Stall("reply", 0)
+    sent: list[str] = []
+
+    def declare(app: App) -> Any:
+        @app.effect(limit=app.limit("mailer", rate=(1, 60)))
+        def mail(to: str) -> None:
+            sent.append(to)
+
+        @app.handler
+        def welcome(to: str) -> None:
+            if app is silent and not stall.reached.is_set():
+                proxy.stall = stall
+            mail(to)
+
+        return welcome
+
+    silent, other = (App(url, clock=clock, wait_timeout=0, concurrency=1) for url in (proxy.url, cluster.url))
+    with contextlib.closing(other):
+        with contextlib.closing(silent):
+            declare(silent).submit("ann", id="ann")
+            welcome = declare(other)
+            job = welcome.job("ann")
+            worker = BackgroundCall(silent.recover)
+            wait_for(stall.reached)
+            with proxy.refusing() if reply == "lost" else proxy.holding():
+                sql(cluster.url, "UPDATE header SET silent_after = '0'")
+                clock.advance(60)
+                welcome.submit("bob", id="bob")
+                other.recover()
+                stall.released.set()
+                assert (job.info().reason, sent) == ("uncertain", ["bob"])
+                if reply == "lost":
+                    worker.join()
+            worker.join()
+
+        clock.advance(60)
+        other.recover()
+        assert (job.info().status, sent) == ("completed", ["bob", "ann"])

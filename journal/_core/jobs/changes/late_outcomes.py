@@ -19,7 +19,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.states import combine, supersede
 from journal._core.requests import Context, Read, Steps
 from journal._format import records
-from journal._format.job_index import Topic
+from journal._format.job_index import JOBS, Topic
 from journal._format.records import EffectEntry, Via
 from journal._store import PENDING_OUTCOMES, Decision, Reader, Row, SpaceClass, Write
 
@@ -93,6 +93,9 @@ def _decide(late: Row[EffectEntry], at: int, reader: Reader, cache: dict[object,
     if state is not None and _may_accept(late.record, state.record):
         entry = ledger.follow(state, records.ACCEPTED, at, records.VIA_RESOLVE, proof=late.record.proof, reason=REASON)
     elif state is not None and _may_fail(reader, late.record, state.record):
+        if not reading.read_waiters(reader, Topic.RESOLUTION + key):
+            # Unless a job is parked for the effect, nothing would run it again, so it is left to an operator.
+            return Write() if _may_yet_park(reader, key) else marked
         entry = ledger.follow(state, records.FAILED, at, records.VIA_RESOLVE, reason=FAILURE_REASON)
     else:
         return marked
@@ -110,12 +113,15 @@ def _may_accept(late: EffectEntry, entry: EffectEntry) -> bool:
 
 
 def _may_fail(reader: Reader, late: EffectEntry, entry: EffectEntry) -> bool:
-    """Return whether a late failure proves that an effect did not happen, and the effect blocks a job.
-
-    Without such a job nothing would run the effect again, so it is left to an operator.
-    """
+    """Return whether a late failure proves that an uncertain effect did not happen."""
     is_given_up = entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE
     if late.guarantee is not records.AT_MOST_ONCE or not is_given_up or not _is_same_attempt(late, entry):
         return False
-    has_succeeded = any(_is_success(row.record) for row in read_late_events(reader, entry.key))
-    return not has_succeeded and bool(reading.read_waiters(reader, Topic.RESOLUTION + entry.key))
+    return not any(_is_success(row.record) for row in read_late_events(reader, entry.key))
+
+
+def _may_yet_park(reader: Reader, encoded_key: bytes) -> bool:
+    """Return whether an unfinished job has called an effect, and has not gone on without its outcome."""
+    calls = [row.record for row in reading.read_callers(reader, "effect", encoded_key)]
+    jobs = reading.get_all(reader, [JOBS + call.job for call in calls if call.job and not call.seen_outcome])
+    return any(job and job.record.status in records.UNFINISHED for job in jobs.values())
