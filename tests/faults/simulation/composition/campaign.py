@@ -39,13 +39,15 @@ def run(first: int, count: int) -> bool:
     gc.freeze()  # Otherwise each full collection visits every imported module.
     started = time.process_time()
     broken: defaultdict[str, list[int]] = defaultdict(list)
+    full = 0
     for seed in range(first, first + count):
         try:
-            check(*case(seed))
+            full += check(*case(seed))
         except Exception as error:
             broken[getattr(error, "rule", repr(error))].append(seed)
     for rule, seeds in sorted(broken.items()):
         print(f"{rule}: broken by {len(seeds)}, such as --seed", *seeds[:SEEDS_SHOWN])
+    print(f"in {full} applications, a call met a full concurrency limit")
     milliseconds = (time.process_time() - started) / count * 1000
     violations = sum(map(len, broken.values()))
     print(f"{count} seeds from {first}, {milliseconds:.0f} ms of CPU time each: {violations or 'no'} violations")

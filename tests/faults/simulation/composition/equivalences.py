@@ -112,8 +112,11 @@ def pair(application: Application, change: str) -> Pair:
     return CHANGES[change](application, random.Random(application.seed))
 
 
-def check(application: Application, change: str) -> None:
-    """Run an application without and with a change. Raise `BrokenRuleError` if a run breaks a rule, or if they differ."""
+def check(application: Application, change: str) -> bool:
+    """Run an application without and with a change. Raise `BrokenRuleError` if a run breaks a rule, or if they differ.
+
+    Return whether a call was made while the provider had as many as its limit allows.
+    """
     first, second = pair(application, change)
     before = _play(first)
     after = PlainPython(second) if change == "plain Python" else _play(second)
@@ -121,6 +124,7 @@ def check(application: Application, change: str) -> None:
     expected, actual = (_outcome(run, roots, application) for run in (before, after))
     if expected != actual:
         raise BrokenRuleError(f"{change} changes no call or result", f"{expected} became {actual}")
+    return any(isinstance(run, Rules) and run.has_met_full_limit for run in (before, after))
 
 
 def _play(application: Application) -> Rules:

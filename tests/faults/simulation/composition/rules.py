@@ -120,6 +120,7 @@ class Rules:
         self.jobs: dict[str, Job] = {}
         self.paused: dict[str, tuple[str, float]] = {}
         self.is_provider_down = False
+        self.has_met_full_limit = False
         self.watched_until = 0.0
         self._round = 0
         self.calls: defaultdict[tuple[int, str], list[str]] = defaultdict(list)
@@ -209,6 +210,8 @@ class Rules:
         if job and not any(request.job == job_id for request in self._live_requests()):
             job.called_at = job.called_at or self.world.time
             job.call = self.callees[name]
+            for count in self._counts(job.call.limits, job.customer):
+                self.has_met_full_limit |= 0 < count[0].concurrency <= self._holders(count)
 
     def start(self, request: Request) -> None:
         """Check that a request may start. Raise the provider's refusal, if any."""
@@ -290,11 +293,12 @@ class Rules:
     def _live_requests(self) -> list[Request]:
         return [request for request in self._requests if not request.process.is_killed]
 
-    def _holders(self, count: Count) -> int:
+    def _holders(self, count: Count, *, with_killed: bool = True) -> int:
         """Return the slots in use. A call shares the slot of its caller."""
         requests = self._live_requests()
         holders = {each.job for each in requests if count in self._counts(each.callee.limits, each.customer)}
         running = [job for job in self.jobs.values() if job.status == "running"]
+        running = [job for job in running if with_killed or not self.world.processes[job.owner - 1].is_killed]
         return len(holders) + sum(count in self._counts(job.handler.limits, job.customer) for job in running)
 
     def _take(self, counts: list[Count], name: str, *, is_start: bool = True) -> None:
@@ -307,8 +311,8 @@ class Rules:
                 starts.append(now)
             recent = sum(at > max(now - limit.period, self._stepped_at) for at in starts)
             self.require(not limit.rate or recent <= limit.rate + extra, "a rate is kept", limit.name, name)
-            is_kept = not limit.concurrency or self._holders(count) <= limit.concurrency + extra
-            self.require(is_kept or self.application.kills, "a concurrency is kept", limit.name, name)
+            is_kept = not limit.concurrency or self._holders(count, with_killed=False) <= limit.concurrency + extra
+            self.require(is_kept, "a concurrency is kept", limit.name, name)
 
     def _has_room(self, counts: list[Count], *, is_start: bool = True) -> bool:
         extra = min(process.release.extra for process in self.world.workers)
