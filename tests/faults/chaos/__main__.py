@@ -21,13 +21,19 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--load", type=float, default=LOAD, help="actions of the client per second")
     parser.add_argument("--asynchronous-failover", action="store_true", help="let each failover lose commits")
-    parser.add_argument("--directory", help="empty directory in which to keep the logs and the provider's record")
+    parser.add_argument(
+        "--directory", help="new or empty directory for the logs and the journal; by default, one is made"
+    )
     options = parser.parse_args()
     is_lossy = options.asynchronous_failover
     if is_lossy and options.store != "postgres":
         parser.error("--asynchronous-failover requires the store postgres")
+    directory = Path(options.directory or tempfile.mkdtemp(prefix="journal-chaos-"))
+    directory.mkdir(parents=True, exist_ok=True)
+    if any(directory.iterdir()):
+        parser.error(f"{directory} is not empty")
+    print(f"the logs and the journal are kept in {directory}", flush=True)
     with contextlib.ExitStack() as stack:
-        directory = Path(options.directory or stack.enter_context(tempfile.TemporaryDirectory()))
         processes = stack.enter_context(ForkServer())
         stack.enter_context(cluster_root())
         with Campaign(
@@ -35,8 +41,12 @@ def main() -> int:
         ) as campaign:
             campaign.inject_faults(options.seconds)
             violations = campaign.finish()
+            if not campaign.has_filled_a_limit():
+                violations.append("the widest limit was never full, so it was not tested; run for longer")
             print(campaign.summary())
-    print("\n".join(violations) or "all checks hold")
+            print("\n".join(violations) or "all checks hold", flush=True)
+            if options.store == "postgres":
+                campaign.client.app.journal.backup(directory / "journal")
     return 1 if violations else 0
 
 

@@ -4,6 +4,7 @@ from typing import Any, Final
 from unittest import mock
 
 from journal import App, Found, NotPerformed
+from journal._core.effects import outcomes
 from journal._core.jobs.running.retries import AppCall
 from tests.faults.simulation.bugs import JOB_BUGS, Bug
 
@@ -19,6 +20,12 @@ def _ignore_the_answer(real: Any, *arguments: Any) -> Any:
     yield from real(*arguments)
 
 
+def _drop_the_result(real: Any, progress: Any, started: Any, value: object) -> Any:
+    if "mail" in progress.call.key:
+        return outcomes.record_failure(progress, started, TimeoutError())
+    return real(progress, started, value)
+
+
 def _without_order(real: Any, *arguments: Any, **options: Any) -> Any:
     return real(*arguments, **options | {"ordered_by": None, "debounce": None})
 
@@ -27,6 +34,7 @@ BUGS: Final = {
     "timeout counts as a refusal": Bug(AppCall, "classify", lambda *_: "not-performed", "was duplicated"),
     "miss counts as a proof": Bug(AppCall, "ask", _accept_a_miss, "was lost"),
     "proof is ignored": Bug(AppCall, "ask", _ignore_the_answer, "needed an operator without cause"),
+    "result of a mail is dropped": Bug(outcomes, "record_success", _drop_the_result, "no fault explains"),
     "order is ignored": Bug(App, "handler", _without_order, "overtook"),
     "limit has no bound": JOB_BUGS["limit has no bound"]._replace(violation="exceeded"),
 }

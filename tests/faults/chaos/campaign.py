@@ -16,13 +16,14 @@ from typing import Final, Self
 
 import msgspec
 
+from tests.faults.chaos.archive import Archive
 from tests.faults.chaos.checks import Checks
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.faults import LOSSY, Faults, Server, Worker
 from tests.faults.chaos.provider import UNRELIABLE, WEIGHTS, Provider
 from tests.faults.chaos.service import Site
 from tests.faults.crash.support.processes import Processes
-from tests.support.lines import read_lines
+from tests.support.lines import append_line, read_lines
 from tests.support.threads import BackgroundCall
 
 LOAD: Final = 2.5
@@ -72,6 +73,8 @@ class Campaign:
             self.client = Client(own_site, self._provider, self.faults, self._new_rng(), load)
             stack.callback(self.client.app.close)
             self.workers = [self._start_worker(processes, site, bug) for _ in range(workers)]
+            self._archive = Archive(self.client.app.journal, directory / "records.jsonl")
+            self._archiving = BackgroundCall(self._run_archive)
             self._load = BackgroundCall(self._run_client)
             stack.callback(self._stop_client)
             for worker in self.workers:
@@ -95,13 +98,20 @@ class Campaign:
         while not self._is_closing.wait(0.02):
             self.client.run_due()
 
+    def _run_archive(self) -> None:
+        while not self._is_closing.wait(0.5):
+            self._archive.catch_up()
+
     def _stop_client(self) -> None:
         self._is_closing.set()
         self._load.result()
+        self._archiving.result()
 
     def _save_records(self) -> None:
         (self._directory / "provider.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self._provider.entries))
         (self._directory / "faults.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(self.faults))
+        if self._server is not None:
+            (self._directory / "server.log").write_bytes(self._server.log)
 
     # Faults
 
@@ -159,7 +169,11 @@ class Campaign:
         if self._load.raised:
             raise self._load.raised
         with self.client.lock:
-            return list(self._checks().violations())
+            found = list(self._checks().violations())
+        for intent, verdict in self._archive.uncertain:
+            if self.client.cause_of(intent, verdict) is None:
+                found.append(f"no fault explains {verdict}")
+        return found
 
     def _checks(self) -> Checks:
         return Checks(self.client, self._provider.entries.copy(), self.faults)
@@ -178,7 +192,23 @@ class Campaign:
         self._stop_client()
         for worker in self.workers:
             worker.shut_down()
-        return self.violations() + self._final_violations()
+        self._archive.catch_up()
+        for intent, verdict in self._archive.uncertain:
+            cause = self.client.cause_of(intent, verdict)
+            append_line(self._directory / "uncertain.jsonl", {"cause": cause, "intent": intent, "verdict": verdict})
+        return self.violations() + self._final_violations() + self._unchecked()
+
+    def _unchecked(self) -> list[str]:
+        checked = {verdict.position for _, verdict in self._archive.uncertain}
+        return [
+            f"an uncertain effect expired before its cause was checked: {event}"
+            for event in read_lines(self._directory / "events.jsonl")
+            if event["event"] == "effect_uncertain" and event["position"] not in checked and not self._is_lossy
+        ]
+
+    def has_filled_a_limit(self) -> bool:
+        """Return whether the provider ever saw all slots of the widest limit in use."""
+        return self._checks().times_full()["proof"] > 0
 
     def _final_violations(self) -> list[str]:
         app = self.client.app
@@ -202,6 +232,7 @@ class Campaign:
         deliveries = self._checks().deliveries
         events = Counter(event["event"] for event in read_lines(self._directory / "events.jsonl"))
         children = sum(key.endswith("/ship") for key in deliveries)
+        causes = [self.client.cause_of(*attempt) for attempt in self._archive.uncertain]
         lines = {
             "jobs": f"{len(jobs) + children}: {dict(Counter(job.handler for job in jobs))} and {children} children",
             "still stored": sum(1 for _ in self.client.app.jobs()),
@@ -212,6 +243,8 @@ class Campaign:
             "effects": len(deliveries),
             "attempts": f"{len(entries)}: {dict(Counter(entry.outcome for entry in entries))}",
             "repeated effects": dict(Counter(each[0].request.action for each in deliveries.values() if each[1:])),
+            "limits were full": self._checks().times_full(),
+            "uncertain": f"{len(causes)}: {dict(Counter(cause.kind if cause else 'unexplained' for cause in causes))}",
             "late outcomes": events["effect_reported_late"],
             "rewound jobs": sum(job.is_rewound for job in jobs),
             "needed an operator": f"{len(dict(self.client.interventions))} jobs: "

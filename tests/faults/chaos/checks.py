@@ -1,7 +1,7 @@
 """The checks. They compare the provider's record with what the client asked for, and hold at any moment of a run."""
 
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from tests.faults.chaos import service
@@ -43,8 +43,9 @@ class Checks:
         for (action, _), entries in self._lines.items():
             if action in service.RATES:
                 yield from self._rate(action, entries)
-            if action in service.CONCURRENCY:
-                yield from self._concurrency(action, entries)
+        for action, at, running in self._occupancy():
+            if running > service.CONCURRENCY[action]:
+                yield f"the concurrency of {action} was exceeded at {at}"
         for info in self._client.parked_without_cause.values():
             yield f"{info.id} needed an operator without cause: {info.reason}, {info.error}"
 
@@ -153,18 +154,27 @@ class Checks:
         faults = self._faults.between(entry.request.started_at, entry.arrived_at, entry.request.pid)
         return any(fault.kind == "SIGSTOP" for fault in faults)
 
-    def _concurrency(self, action: str, entries: list[Entry]) -> Iterator[str]:
-        """Count a call only while its worker cannot be dead or silent, because it would then hold no slot."""
+    def times_full(self) -> dict[str, int]:
+        """Return how often the provider saw a call take the last slot of each limit."""
+        counts = Counter(action for action, _, running in self._occupancy() if running == service.CONCURRENCY[action])
+        return {action: counts[action] for action in service.CONCURRENCY}
+
+    def _occupancy(self) -> Iterator[tuple[str, float, int]]:
+        """Yield each arrival of a limited call: its key in `CONCURRENCY`, its time, and the number of calls at once."""
         changes = []
-        for entry in entries:
-            request = entry.request
-            end = min(entry.answered_at, request.started_at + service.SILENCE)
-            if end <= entry.arrived_at:
-                continue
-            if not self._faults.between(request.started_at - service.SILENCE, end, request.pid):
-                changes += [(entry.arrived_at, 1), (end, -1)]
-        running = 0
-        for at, change in sorted(changes):
-            running += change
-            if running > service.CONCURRENCY[action]:
-                yield f"the concurrency of {action} was exceeded at {at}"
+        for entry in self._entries:
+            action = service.SHARES_LIMIT_OF.get(entry.request.action, entry.request.action)
+            if action in service.CONCURRENCY and entry.arrived_at < (end := self._holds_slot_until(entry)):
+                changes += [(entry.arrived_at, 1, action, entry.request.text), (end, -1, action, entry.request.text)]
+        running: Counter[tuple[str, str]] = Counter()
+        for at, change, action, text in sorted(changes):
+            running[action, text] += change
+            if change > 0:
+                yield action, at, running[action, text]
+
+    def _holds_slot_until(self, entry: Entry) -> float:
+        """Count a call only while its worker cannot be dead or silent, because it would then hold no slot."""
+        request = entry.request
+        end = min(entry.answered_at, request.started_at + service.SILENCE)
+        absences = self._client.absences(request.pid, request.started_at, end)
+        return absences[0].started_at if absences else end

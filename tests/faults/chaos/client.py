@@ -22,9 +22,9 @@ from journal.errors import (
     JournalBusyError,
     JournalUnavailableError,
 )
-from journal.values import EffectRecord, JobInfo
+from journal.values import EffectRecord, JobInfo, LogEntry
 from tests.faults.chaos import service
-from tests.faults.chaos.faults import Fault, Faults
+from tests.faults.chaos.faults import Fault, Faults, seconds_without
 from tests.faults.chaos.provider import Provider
 from tests.faults.chaos.service import Service, Site
 from tests.support.lines import read_lines
@@ -119,6 +119,7 @@ class Client:
             self._deck = [self._order] * 4 + [self._refund, self._chat, self._expense, self._bookings]
             self._deck += [self._shipment, self._subscription, self._repetition, self._pause, self._edits]
             self._deck += [self._signup, self._webhooks, self._invoices, self._trip, self._trial, self._handover]
+            self._deck += [self._posters]
             self._rng.shuffle(self._deck)
         self._deck.pop()()
         self._agenda.enter(1 / self._load, 0, self._submit_next)
@@ -208,6 +209,12 @@ class Client:
         for _ in range(2):
             self._submit("invoice", ["stamp", "issue"])
 
+    def _posters(self) -> None:
+        """Make more jobs due at one moment than their limit has slots."""
+        due_at = time.time() + 1
+        for _ in range(service.CONCURRENCY["proof"] + 2):
+            self._submit("poster", ["proof", "print"], delay=max(due_at - time.time(), 0))
+
     def _edits(self) -> None:
         page = f"edit-{next(self._numbers)}"
         for version in range(2):
@@ -289,7 +296,7 @@ class Client:
         if record is None or record.phase != "uncertain":
             return
         started_at = max(event.at for event in self.app.journal.history(info.key) if event.phase == "intent") / 1e9
-        cause = self._why_unknown(key, record, started_at)
+        cause = self._why_unknown(record, started_at)
         if cause is None or time.time() < started_at + service.RUN_TIMEOUT + service.GRACE:
             return
         receipts = [entry.receipt for entry in self._provider.entries if entry.request.key == key and entry.receipt]
@@ -298,24 +305,57 @@ class Client:
             self._admin.resolve(info.key, outcome, actor="operator", reason=cause, expected_position=record.position)
             self.interventions.append((key, cause))
 
-    def _why_unknown(self, key: str, record: EffectRecord, started_at: float) -> str | None:
-        attempts = [entry for entry in self._provider.entries if entry.request.key == key]
-        for entry in attempts:
-            if abs(entry.request.started_at - started_at) < 0.001 and entry.outcome in ("reply lost", "request lost"):
-                return "the provider did not answer"
+    def _why_unknown(self, record: EffectRecord, started_at: float) -> str | None:
+        """Return why the worker of an uncertain attempt will never report its outcome, if it has a reason."""
+        if self._was_unanswered(self._pid_of(record.owner), started_at):
+            return "the provider did not answer"
         if self._faults.lost_history(started_at, record.last_at / 1e9):
             return "a failover lost the outcome"
-        pid = dict(read_lines(self._site.directory / "owners.jsonl"))[record.owner]
+        pid = self._pid_of(record.owner)
         end = self._faults.exit_of(pid)
         if end is None or end.ended_at == math.inf:
             return None
         others = [fault for fault in self._faults.between(started_at, end.ended_at, pid) if fault is not end]
-        impaired = sum(min(fault.ended_at, end.ended_at) - max(fault.started_at, started_at) for fault in others)
-        if end.started_at - started_at - impaired > REPORT_SECONDS:
+        if not self._site.is_remote:  # Any suspended worker may hold the writer lock.
+            others = [fault for fault in self._faults if fault.kind == "SIGSTOP"]
+        if seconds_without(others, started_at, end.started_at) > REPORT_SECONDS:
             return None
         if end.kind == "SIGKILL":
             return "the worker was killed"
-        return "the worker was stopped during an outage" if others else None
+        return "the worker was stopped during an outage" if others and self._site.is_remote else None
+
+    def cause_of(self, intent: LogEntry, verdict: LogEntry) -> Fault | None:
+        """Return the fault that made an attempt uncertain, even if its worker reported the outcome afterwards."""
+        pid, start, end = self._pid_of(intent.fields["owner"]), intent.at / 1e9, verdict.at / 1e9
+        if self._was_unanswered(pid, start):
+            return Fault("no answer from the provider", pid, start, end)
+        for absence in self.absences(pid, start, end):
+            if absence.kind != "silence":
+                return absence
+            for fault in self._faults.between(absence.started_at - service.SILENCE, min(absence.ended_at, end), pid):
+                if fault.kind != "SIGTERM":
+                    return fault
+        return None
+
+    def absences(self, pid: int, start: float, end: float) -> list[Fault]:
+        """Return the reasons for which others may take a worker for dead within a period, earliest first.
+
+        These are its kill, a gap in its heartbeats, and a fault of the server, which can lose heartbeats.
+        """
+        found = Faults(fault for fault in self._faults if fault.kind == "SIGKILL" or fault.pid is None)
+        heartbeats = read_lines(self._site.directory / f"heartbeats-{pid}.jsonl")
+        for (sent_at, _), (_, answered_at) in itertools.pairwise([*heartbeats, (math.inf, math.inf)]):
+            if sent_at + service.SILENCE < answered_at:
+                found.append(Fault("silence", pid, sent_at + service.SILENCE, answered_at))
+        # Another worker needs some time to act on what it has seen.
+        return sorted(found.between(start - service.SILENCE, end, pid), key=lambda fault: fault.started_at)
+
+    def _was_unanswered(self, pid: int, started_at: float) -> bool:
+        lost = [entry.request for entry in self._provider.entries if entry.outcome in ("reply lost", "request lost")]
+        return any(request.pid == pid and abs(request.started_at - started_at) < 1e-5 for request in lost)
+
+    def _pid_of(self, owner: str) -> int:
+        return int(dict(read_lines(self._site.directory / "owners.jsonl"))[owner])
 
     def repeat_requests(self, safe: set[str]) -> None:
         """After a failover, repeat all that was asked for the jobs whose IDs are not in `safe`. Hold `lock`."""

@@ -54,6 +54,15 @@ class Faults(list[Fault]):
         return next((one for one in self if one.pid == pid and one.kind in ("SIGKILL", "SIGTERM")), None)
 
 
+def seconds_without(faults: list[Fault], start: float, end: float) -> float:
+    """Return how much of a period lies outside of some faults, which are in the order of their starts."""
+    seconds = 0.0
+    for fault in faults:
+        seconds += max(min(fault.started_at, end) - start, 0)
+        start = max(start, fault.ended_at)
+    return seconds + max(end - start, 0)
+
+
 class Server:
     """A PostgreSQL primary with a synchronous standby. Each client reaches the primary through a proxy of its own."""
 
@@ -61,6 +70,7 @@ class Server:
         self._faults = faults
         self._rng = rng
         self._query = "?failover=lossless" if is_lossless else ""
+        self.log = b""  # of the servers that have been removed
         self._clusters = [Cluster()]
         self._proxies: list[Proxy] = []
 
@@ -117,6 +127,8 @@ class Server:
     def _remove_primary(self) -> None:
         cluster = self._clusters.pop(0)
         cluster.stop()
+        with contextlib.suppress(FileNotFoundError):  # It never started.
+            self.log += (cluster.directory / "server.log").read_bytes()
         shutil.rmtree(cluster.directory)
 
     def _add_standby(self) -> None:

@@ -15,6 +15,8 @@ WEIGHTS: Final[dict[Outcome, int]] = {"answered": 85, "reply lost": 4, "request 
 UNRELIABLE: Final[dict[Outcome, int]] = {"answered": 50, "reply lost": 25, "request lost": 25}
 LATENCY_SECONDS_MAX: Final = 0.2
 """The longest delay in each direction. A request can thus arrive after its sender has died."""
+WORK_SECONDS: Final = {"proof": 0.4}
+"""Delays the answers to some actions, so that their calls overlap even on a busy machine."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -95,6 +97,7 @@ class Provider(socketserver.ThreadingTCPServer):
             if time.time() >= request.expires_at:
                 outcome = "too late"
             answered_at = time.time() + self._rng.uniform(0, LATENCY_SECONDS_MAX)
+            answered_at += WORK_SECONDS.get(request.action, 0)
             if request.action != "lookup":
                 receipt = self._carry_out(request) if outcome in ("answered", "reply lost") else None
                 self.entries.append(Entry(request, outcome, receipt, arrived_at, answered_at))

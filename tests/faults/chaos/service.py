@@ -34,8 +34,9 @@ RETRY_AFTER: Final = 1
 
 RETRY: Final = Retry(attempts=30, initial=0.1, maximum=0.5)
 RATES: Final = {"ship": (4, 2), "hook": (2, 2)}
-CONCURRENCY: Final = {"pack": 2, "ship": 1, "render": 1, "stamp": 1}
+CONCURRENCY: Final = {"pack": 2, "ship": 1, "render": 1, "stamp": 1, "proof": 3}
 """The bounds on an effect's calls with the same text. Those of `pack` and `render` follow from their handlers."""
+SHARES_LIMIT_OF: Final = {"issue": "stamp", "print": "proof"}
 PAUSABLE: Final[tuple[tuple[Literal["handler", "effect"], str], ...]] = (
     ("effect", "ship"),
     ("effect", "stamp"),
@@ -236,6 +237,13 @@ class Service:
         issue = self._effect("issue", idempotent=True, limit=office)
         tenants = app.limit("tenants", concurrency=CONCURRENCY["render"])
         packers = app.limit("packers", concurrency=CONCURRENCY["pack"] - self._release % 2)
+        presses = app.limit("presses", concurrency=CONCURRENCY["proof"])
+        proof = self._effect("proof", idempotent=True, limit=presses)
+        print_ = self._effect("print", has_lookup=True, limit=presses)
+
+        @self._handler()
+        def poster(name: str) -> Receipts:
+            return proof(f"{name}/proof") | print_(f"{name}/print")
 
         @self._handler(priority=priority_of)
         def invoice(name: str) -> Receipts:
@@ -333,10 +341,24 @@ def work(site: Site, host: str, release: int, bug: str | None) -> None:
     if site.is_remote:
         mock.patch.object(socket, "gethostname", return_value=host).start()
         import_postgres("owners").HEARTBEAT_SECONDS = SILENCE / 4
+        note_heartbeats(site)
     app = Service(site, release).app
     app.around_job(partial(note_owner, site, app, set()))
     with contextlib.closing(app), app.worker(shutdown_timeout=10):
         signal.sigwait([signal.SIGTERM])
+
+
+def note_heartbeats(site: Site) -> None:
+    """Record when each successful heartbeat of this process was sent and answered."""
+    heartbeat = import_postgres("owners").Heartbeat
+    real = heartbeat.send
+
+    def send_and_note(*arguments: Any) -> None:
+        sent_at = time.time()
+        real(*arguments)
+        append_line(site.directory / f"heartbeats-{os.getpid()}.jsonl", [sent_at, time.time()])
+
+    heartbeat.send = send_and_note
 
 
 @contextlib.contextmanager
