@@ -28,6 +28,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
         used_values: The positions of the delivered values that cannot end a wait. See `Inbox.used`.
         has_used_reservations: Whether the execution made the limited call for which the job was woken.
         restored_at: As in `Write`. If a failover has lost commits, the ending is refused, and `rescue` releases the job.
+        new_wait: The first record of the wait at which the execution has ended, if it is not stored yet.
     """
 
     event: Transition
@@ -53,6 +54,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     used_values: frozenset[int] = frozenset()
     has_used_reservations: bool = False
     restored_at: int | None = None
+    new_wait: CallRecord | None = None
 
 
 _STORED_FIELDS: Final = (
@@ -88,6 +90,8 @@ def end_quickly(app: AppContext, claim: Row[JobRecord], ending: Ending, at: int)
     if job.counts or has_reservations or has_follow_up or ending.topics or ending.effect:
         return end_execution(app, claim, ending, at)
     write = change(claim, ending.event, at, **_fields(job, ending))
+    if ending.new_wait:
+        write = combine([_record_wait(ending), write])
     write.restored_at = ending.restored_at
     if is_final:
         write.guards[WATCHED + key_of(job)] = 0
@@ -122,10 +126,15 @@ def end_execution(app: AppContext, claim: Row[JobRecord], ending: Ending, at: in
         elif row.record.cancellation != job.cancellation:
             writes = [change(row, "release", at, deaths=ending.deaths, awaited_limits=())]
         else:
-            writes = _suspend(app, reader, row, ending, at, counts)
+            writes = [_record_wait(ending), *_suspend(app, reader, row, ending, at, counts)]
         return combine([*writes, *counts.writes(), Write(restored_at=ending.restored_at)])
 
     return Decision(decide, merges=True)
+
+
+def _record_wait(ending: Ending) -> Write:
+    call = ending.new_wait
+    return supersede(Row(b"", 0, call), call.at) if call else Write()
 
 
 def _fields(job: JobRecord, ending: Ending) -> dict[str, Any]:

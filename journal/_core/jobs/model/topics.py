@@ -85,7 +85,7 @@ class Inbox(msgspec.Struct, eq=False):
         """Return the positions of the values that were taken or rejected, and of the expiries."""
         rows = self._rows.copy().values()
         void = [row.position for row in rows if row.record.value is None or row.record.error is not None]
-        return frozenset([*void, *self._taken_by.copy().values()])
+        return frozenset([*void, *filter(None, self._taken_by.copy().values())])
 
 
 def _locate_values(reader: Reader, prefix: bytes) -> dict[bytes, int]:

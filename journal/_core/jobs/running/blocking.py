@@ -38,7 +38,10 @@ def block(execution: Execution, open_call: OpenCall, wait: Wait) -> Steps[None]:
         execution.check()
         if _should_suspend(execution, open_call):
             raise _suspend(execution)
-        if replay.is_poller(open_call):
+        if open_call.is_main and (call := execution.unsaved_wait):
+            execution.unsaved_wait = None
+            yield from execution.recorder.record(call)
+        elif replay.is_poller(open_call):
             yield Block(open_call, POLL_SECONDS)
             head = yield from _poll(execution, head)
         else:

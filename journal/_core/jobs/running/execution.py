@@ -76,6 +76,7 @@ class Execution:
         uses: How often each call, or each name of a wait, was used in this execution.
         waits: The latest call that used each name of a wait.
         new_waits: The waits that have no record yet, or whose recorded sources would wake the job too late.
+        unsaved_wait: A new wait that the job's suspension will store. If that does not follow at once, `block` does.
         job_topics: The topic of each job that a wait has looked up in this execution.
         patches: The answers that `App.patched` has chosen in this execution.
         last_seen: The highest position of an outcome that the handler has got.
@@ -116,6 +117,7 @@ class Execution:
         self.uses: Counter[Any] = Counter()
         self.waits: dict[str, OpenCall] = {}
         self.new_waits: set[CallId] = set()
+        self.unsaved_wait: CallRecord | None = None
         self.job_topics: dict[str | reading.JobName, bytes] = {}
         self.patches: dict[str, bool] = {}
         self.last_seen = 0
@@ -130,19 +132,20 @@ class Execution:
 
     # The start
 
-    def load_history(self) -> Steps[None]:
-        """Read what earlier executions have recorded."""
-        yield Read(self.history.read, is_long=self.ctx.store.is_remote)
+    def load_history(self, payload: bytes) -> Steps[None]:
+        """Read what earlier executions have recorded. `payload` is as in `begin`."""
+        yield Read(partial(self.history.read, with_payload=not payload), is_long=self.ctx.store.is_remote)
         checks_path = self.handler.on_diverged == "park"
         self.history.prepare(self.replay, checks_path=checks_path)
         self.matcher.prepare(self.replay, checks_path=checks_path)
 
     def begin(self, payload: bytes) -> Steps[Any]:
         """Return the job's decoded operation, or park the job. `payload` is its JSON, or empty if it is unread."""
-        if not payload:
-            (payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))
+        self.history.payload = payload or self.history.payload
+        if not self.history.payload:
+            (self.history.payload,) = yield Read(partial(reading.read_payloads, jobs=[self.claim]))
         try:
-            operation = self.handler.schema.decode(payload)
+            operation = self.handler.schema.decode(self.history.payload)
         except TypeMismatchError as error:
             raise self.park("invalid-operation", error) from None
         self.replay.started_at = self.replay.progress_at = self.ctx.monotonic()
@@ -446,12 +449,14 @@ class Execution:
         ending = max(self.endings, key=_precedence, default=Ending(event="complete", result=result))
         if ending.event == "complete" and self.has_raised_cancelled:
             ending = Ending(event="cancel")
+        wait = self.unsaved_wait
         return replace(
             ending,
             is_settled=all(key in self.settled for kind, key in self.history.calls if kind == "effect"),
             used_values=self.history.inbox.used(),
             has_used_reservations=not self.limited_since,
             restored_at=self.recorder.restored_at,
+            new_wait=wait if wait and not self.history.record_of(wait) else None,
         )
 
     def _better_worker(self, workers: dict[int, WorkerRow], ending: Ending) -> int:

@@ -8,13 +8,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from journal._codec.keys import decode_key
+from journal._core import tombstones
 from journal._core.effects import ledger
 from journal._core.jobs.model import reading, topics
 from journal._core.jobs.model.declarations import declaration
 from journal._core.jobs.running.branches import CallId, Rank, Replay, call_id, first_position
 from journal._format.job_index import key_of
 from journal._format.records import ACCEPTED, CallRecord, JobRecord, OperationRecord
-from journal._store import STEPS, Reader, Row, shorten
+from journal._store import STEPS, Reader, Row, identity_key, shorten
 
 
 class History:
@@ -28,6 +29,7 @@ class History:
         cleanup: The record of the call that raised `Cancelled`, unless an operator has accepted changes since.
         last_wait: The wait that earlier executions started last, or `None`.
         submitted: By stream and ID, the operations that the job has submitted. They are read only if one has changed.
+        payload: The job's operation as JSON, or empty if it is unread.
     """
 
     def __init__(self, job: JobRecord) -> None:
@@ -38,24 +40,26 @@ class History:
         self.cleanup: CallRecord | None = None
         self.last_wait: CallRecord | None = None
         self.submitted: dict[str, dict[str, OperationRecord]] = {}
+        self.payload = b""
         self._job = job
 
-    def read(self, reader: Reader) -> None:
+    def read(self, reader: Reader, *, with_payload: bool = False) -> None:
         """Read the calls, their results and the values that they have taken."""
         for row in sorted(reading.read_calls(reader, self._job), key=first_position):
             self.remember(row)
         calls = [row.record for row in self.calls.values()]
 
-        effects = [call for call in calls if call.kind == "effect"]
-        states = reading.read_effects(reader, [call.key for call in effects])
-        for call, state in zip(effects, states, strict=True):
-            if state is not None:
-                self.results[call_id(call)] = state
-
-        steps = {STEPS + shorten(call.key): call for call in calls if call.kind == "step"}
-        for key, result in reading.get_all(reader, steps).items():
-            if result is not None:
-                self.results[call_id(steps[key])] = result
+        wanted = {STEPS + shorten(call.key): call for call in calls if call.kind == "step"}
+        for call in calls:
+            if call.kind == "effect":
+                closed, _, opened = ledger.row_keys(call.key)
+                wanted |= {opened: call, closed: call}
+        operation_key = identity_key(self._job.stream, self._job.epoch, self._job.op_id)
+        # `get_all` reads in pages of an even size. Effects go first, so that no page ends between an effect's two rows.
+        rows = reading.get_all(reader, [*reversed(wanted), *([operation_key] if with_payload else [])])
+        self.results.update({call_id(call): result for key, call in wanted.items() if (result := rows[key])})
+        if operation := rows.get(operation_key):
+            self.payload = tombstones.operation_of(operation).record.payload
 
         result_waits = [call for call in calls if call.sources and decode_key(call.key)[0] == "result"]
         finished = topics.finished_jobs(reader, [call.sources[0] for call in result_waits])

@@ -110,7 +110,10 @@ def _block(
 ) -> Steps[None]:
     """Record the wait with its deadline if it is new, and block until it may be over."""
     if execution.history.record_of(call) is None:
-        yield from execution.recorder.record(call)
+        if open_call.is_main and open_call.cleanup is None and len(execution.replay.open_calls) == 1:
+            execution.unsaved_wait = replace(call, at=execution.ctx.now())
+        else:
+            yield from execution.recorder.record(call)
     fields.setdefault("due_at", call.due_at)
     yield from block(execution, open_call, Wait(reason=reason, name=call.name, **fields))
 
