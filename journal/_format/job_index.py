@@ -19,6 +19,7 @@ LOOKUPS: Final = b"\x24"  # effect name + due time + digest of the call -> CallR
 EVENTS: Final = b"\x25"  # job + digest of the name + digest of the ID -> MessageRecord
 ORDER_GROUPS: Final = b"\x26"  # handler + order + operation -> JobRecord, while it holds back later jobs
 TIMERS: Final = b"\x27"  # time + job or count -> JobRecord or LimitRecord that needs a worker at that time
+SLEEPERS: Final = TIMERS + b"\xff" * 9  # (after all timers) handler + time + `previous` -> JobRecord with `is_sleeper`
 JOB_STATUSES: Final = b"\x28"  # status + handler + operation -> JobRecord
 JOBS: Final = b"\x29"  # job -> its last JobRecord
 CLAIMS: Final = b"\x2a"  # job -> JobRecord, while it has an owner
@@ -263,6 +264,16 @@ def lane_kind(job: JobRecord) -> LaneKind:
     return LaneKind.NEW if job.is_new else LaneKind.RESUMED
 
 
+def sleepers_prefix(handler: str) -> bytes:
+    """Return the prefix of a handler's rows in `SLEEPERS`."""
+    return SLEEPERS + name_key(handler)
+
+
+def wake_time(key: bytes) -> int:
+    """Return the time in a key of `SLEEPERS`."""
+    return int.from_bytes(key[-16:-8])
+
+
 def topics_of(job: JobRecord) -> list[bytes]:
     """Return the topics of a job: those that it lists, and those that follow from its other fields."""
     topics = list(job.topics)
@@ -341,6 +352,8 @@ def _job_keys(job: JobRecord) -> Iterator[bytes]:
         yield lane_prefix(job) + pack_u64(PRIORITY_MAX - job.priority) + due + operation
     elif job.place == "checking":
         yield TIMERS + pack_u64(0) + JOBS + key
+    elif job.is_sleeper:
+        yield SLEEPERS + handler + pack_u64(job.due_at or 0) + pack_u64(job.previous)
     elif job.due_at is not None:
         yield TIMERS + pack_u64(job.due_at) + JOBS + key
 

@@ -400,6 +400,7 @@ class JobRecord(Stored, frozen=True, tag=7):
         handler_counts: From a wait for a limit until the next claim, the counts of the handler's limits that it needs.
         is_counted: Whether the next execution continues one that the handler's rate has counted and a call's limit has
             delayed. The rate does not apply to it.
+        is_sleeper: Whether the job is in `SLEEPERS` instead of `TIMERS`, so that it is claimed without becoming ready.
     """
 
     handler: str
@@ -461,6 +462,7 @@ class JobRecord(Stored, frozen=True, tag=7):
     yields_for: int = 0
     handler_counts: tuple[bytes, ...] = ()
     is_counted: bool = False
+    is_sleeper: bool = False
 
 
 class CallRecord(Stored, frozen=True, tag=8):

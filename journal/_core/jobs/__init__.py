@@ -16,6 +16,7 @@ if the job has changed since it was read. `journal._format.job_index` derives th
     READY                               the jobs that a worker may claim, in the order in which it should
     CLAIMS, ISOLATED                    the jobs that a worker is executing, and the one that runs alone
     TIMERS, WAITERS                     the suspended jobs: by deadline, and by each topic that they wait for
+    SLEEPERS                            instead of those, the jobs that only sleep: by handler and deadline
     FAILING                             the unfinished jobs that have an error, for operators
     ORDER_GROUPS, GROUP_HEADS           the unfinished jobs of each `ordered_by` value, and the first of them
     CALLS, CALLERS, LOOKUPS             the calls: by job, by effect or step, and by when a worker should check them
@@ -36,6 +37,7 @@ One job, from start to end:
    effect starts after a cancellation or a takeover.
 5. The handler has to wait. `changes.endings` ends the execution, which puts the job into `TIMERS` and `WAITERS`.
 6. The commit that changes one of its topics, or one of the `services`, wakes the job. It is in `READY` again.
+   A job that only sleeps and has no priority skips this step: it is in `SLEEPERS`, and is claimed from there.
 7. The job is claimed again and the handler runs from the top. `running.branches` keeps it on the recorded path.
 8. The handler returns. `changes.endings` records the result, and wakes the next job of the group and any waiters.
 9. With `retention`, `removal.retention` later deletes the job and its operation, and leaves a tombstone for its ID.

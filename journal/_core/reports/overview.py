@@ -145,7 +145,8 @@ def _oldest_call(store: Store) -> RunningCall | None:
 
 
 def _handler_statuses(store: Any, handlers: dict[str, HandlerRow], now: int) -> list[HandlerStatus]:
-    due_since = dict.fromkeys(handlers, now)
+    wake_times = job_reading.read_wake_times(store, handlers)
+    due_since = {name: min(wake_times.get(name, now), now) for name in handlers}
     for job in chain(_first_ready(store), _overdue_timers(store, now)):
         due_since[job.handler] = min(due_since.get(job.handler, now), job.ready_at or job.due_at or job.at)
     return [_handler_status(store, name, saved, due_since[name], now) for name, saved in handlers.items()]

@@ -123,6 +123,7 @@ class Dispatcher:
         """After `recover`, return the next time at which a job can continue, or at which a tick is due."""
         services = self._current_services()
         times = [timers.next_timer(services.session.ctx.store) or TIME_MAX, *services.queue.blocked.values()]
+        times += services.queue.wake_times.values()
         if with_ticks:
             times.append(services.ticker.next_at())
         return None if min(times) == TIME_MAX else min(times)

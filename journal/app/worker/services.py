@@ -137,7 +137,8 @@ class Services:
 
     def next_at(self) -> int:
         """Return the time of the next timer or tick, or at which a handler's limit may have room."""
-        return min(self.queue.next_timer_at, self.ticker.next_at(), *self.queue.blocked.values())
+        queue = self.queue
+        return min(queue.next_timer_at, self.ticker.next_at(), *queue.wake_times.values(), *queue.blocked.values())
 
     def _sweep(self, duty: Steps[None]) -> bool:
         changed = self.session.run(sweep(duty))

@@ -62,11 +62,15 @@ def test_wait_all_sees_a_job_that_finishes_while_the_sources_are_checked(
     assert job.result(0) == 2
 
 
-def test_job_that_is_cancelled_while_its_timer_fires_stays_cancelled(site: Site, app: App, races: Races) -> None:
+@pytest.mark.parametrize("priority", [None, abs], ids=["claimed at once", "made ready first"])
+def test_job_that_is_cancelled_as_it_wakes_stays_cancelled(site: Site, app: App, races: Races, priority: Any) -> None:
     mail = site.effect("mail")
-    job = app.handler(name="remind")(lambda _: [app.sleep("nap", 60), mail()]).submit(1, id="a")
+    job = app.handler(name="remind", priority=priority)(lambda _: [app.sleep("nap", 60), mail()]).submit(1, id="a")
     site.recover()
-    races.before(timers, "combine", job.cancel)
+    if priority:
+        races.before(timers, "combine", job.cancel)
+    else:
+        races.before(intake, "first_write", job.cancel)
     site.recover(after=60)
 
     assert (job.info().status, site.done) == ("cancelled", [])

@@ -58,12 +58,29 @@ def test_worker_fires_a_timer_that_the_first_one_has_missed(
 
     fire_timers = services.Services.fire_timers
     monkeypatch.setattr(services.Services, "fire_timers", fire_unless_first)
-    job = app.handler(name="work")(lambda _: app.sleep("pause", 60)).submit(1, id="a")
+    job = app.handler(name="work")(lambda _: app.wait_for("reply", timeout=60, default=None)).submit(1, id="a")
     site.recover()
     with app.worker(), app.worker():
         site.clock.advance(61)
 
         assert job.result(TIMEOUT_SECONDS) is None
+
+
+@pytest.mark.usefixtures("eager")
+def test_worker_wakes_the_sleeping_jobs_of_a_busy_one(site: Site, app: App) -> None:
+    blocker = BlockingStub()
+    work = app.handler(name="work")(lambda order: blocker() if order == "slow" else app.sleep("nap", 60))
+    jobs = work.submit_all((str(number), number) for number in range(12))
+    site.recover()
+    work.submit("slow", id="slow")
+    with app.worker():
+        try:
+            blocker.wait_until_entered()
+            site.clock.advance(61)
+            with app.worker():
+                assert [job.result(TIMEOUT_SECONDS) for job in jobs] == [None] * 12
+        finally:
+            blocker.open()
 
 
 def test_worker_reads_past_pages_of_cancelled_jobs(site: Site, app: App, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -216,7 +216,9 @@ class JobSimulation(Simulation):
         self.flow.check_job(job, last)
         if job.status == "running":
             # The clock may have gone back since a worker found the job due.
-            is_due = last is None or (last.place == "ready" and (last.due_at or 0) <= max(last.at, job.at))
+            is_due = last is None or (
+                (last.place == "ready" or last.is_sleeper) and (last.due_at or 0) <= max(last.at, job.at)
+            )
             self.check(is_due, "job was not due", order)
             submitted = [other for other in self.submitted() if other in self.plans]
             for other in submitted[: submitted.index(order)] if self.is_ordered else ():

@@ -48,6 +48,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     assignee: int = 0
     deaths: int = 0
     has_stalled: bool = False
+    is_sleeper: bool = False
     divergence: records.Divergence | None = None
     failures: int | None = None
     is_settled: bool = False
@@ -60,6 +61,7 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
 _STORED_FIELDS: Final = (
     *("reason", "error", "traceback", "result", "due_at", "effect", "wait", "topics", "gather", "awaited_limits"),
     *("limited_since", "required_declarations", "assignee", "deaths", "has_stalled", "divergence", "yields_for"),
+    "is_sleeper",
 )
 """The fields of an `Ending` that are copied to the job's record."""
 FINAL_EVENTS: Final = ("complete", "fail", "cancel")

@@ -98,6 +98,13 @@ def first_rows(reader: Reader, prefix: bytes, limit: int, start: bytes = b"") ->
     return type(rows)(store.checked(rows))
 
 
+def read_wake_times(reader: Reader, handlers: Collection[str], since: int = 0) -> dict[str, int]:
+    """Read when the first job of each handler in `SLEEPERS` is due, if it has one. Times before `since` are skipped."""
+    prefixes = map(keys.sleepers_prefix, handlers)
+    found = reader.locate([(prefix + store.pack_u64(since), store.prefix_end(prefix)) for prefix in prefixes], 1)
+    return {name: keys.wake_time(key) for name, first in zip(handlers, found, strict=True) for key in first}
+
+
 def read_handlers(reader: Reader) -> dict[str, HandlerRow]:
     """Read the saved handlers, by name."""
     return {row.key[1:].decode(): decode_row(row, HandlerRow) for row in all_rows(reader, store.HANDLERS)}

@@ -75,6 +75,7 @@ _STATUS_FIELDS: Final[dict[str, Any]] = {
     **dict.fromkeys(("owner", "claim", "permit", "ready_at", "ready_after", "assignee", "yields_for"), 0),
     **dict.fromkeys(("required_declarations", "topics", "counts"), ()),
     "is_isolated": False,
+    "is_sleeper": False,
     "divergence": None,
 }
 """The `JobRecord` fields that apply only to the current status, with the values to which `change` resets them."""

@@ -11,7 +11,7 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -22,7 +22,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, HandlerSpec
 from journal._core.jobs.model.states import appended, change, combine
 from journal._core.jobs.queue import intake
-from journal._core.jobs.queue.lanes import PAGE_JOBS, Backlog, Lane, Share
+from journal._core.jobs.queue.lanes import PAGE_JOBS, TAKEOVER_NS, Backlog, Lane, Share, Sleepers
 from journal._core.requests import Read, Steps, Together
 from journal._format import job_index as keys
 from journal._format.job_index import LaneKind, Topic
@@ -32,8 +32,6 @@ from journal._support.redaction import error_text
 from journal.errors import CorruptRecordError
 
 Result = Receipt | Conflict | BaseException
-
-_TIMER_TAKEOVER_NS: Final = 250_000_000
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -96,6 +94,7 @@ class Queue:
         worker: The worker's ID, under which jobs can be assigned to it.
         is_stale: Whether `invalidate` was called since the last survey.
         next_timer_at: When this worker should fire the first row of `TIMERS`.
+        wake_times: By handler, when this worker should next read its jobs in `SLEEPERS`.
         unadmitted: The handlers whose new jobs need `admit`, each with a position that it should reach before any job
             is chosen by priority, or 0.
         foreign_lanes: The prefix of each lane that is assigned to another worker, with that worker's ID.
@@ -106,6 +105,7 @@ class Queue:
         self.worker = worker
         self.is_stale = True
         self.next_timer_at = TIME_MAX
+        self.wake_times: dict[str, int] = {}
         self.unadmitted: dict[str, int] = {}
         self.foreign_lanes: dict[bytes, int] = {}
         self.blocked: dict[tuple[str, bool], int] = {}
@@ -150,9 +150,10 @@ class Queue:
 
     def _survey(self, basis: Basis, reader: Reader) -> None:
         self.is_stale = False  # Another thread may call `invalidate` during the reads.
+        read_sleepers = partial(reading.read_wake_times, handlers=self.handlers)
         # In this order, a job is found even if another worker fires its timer between the reads.
-        self._head, handlers, timers, ready, self._listed = store.read_together(
-            reader, _read_head, self._read_handlers, _read_first_timer, _read_ready, _read_worker_keys
+        self._head, handlers, timers, self.wake_times, ready, self._listed = store.read_together(
+            reader, _read_head, self._read_handlers, _read_first_timer, read_sleepers, _read_ready, _read_worker_keys
         )
         self._note_handlers(handlers)
         self._note_timer(timers)
@@ -197,7 +198,7 @@ class Queue:
     def _survey_lanes(self, rows: list[Row[JobRecord]], basis: Basis, reader: Reader) -> None:
         """Find the first jobs of every lane, from the first `rows` of `READY`. A further read skips the rest of a lane."""
         for lanes in self._lanes.values():
-            for prefix in [prefix for prefix in lanes if prefix]:
+            for prefix in [prefix for prefix in lanes if prefix.startswith(keys.READY)]:
                 del lanes[prefix]
         self.foreign_lanes = {}
         while rows:
@@ -248,7 +249,7 @@ class Queue:
         """
         if self.worker == min(self._workers, default=self.worker):
             return due_at
-        return max(due_at, written_at) + _TIMER_TAKEOVER_NS
+        return max(due_at, written_at) + TAKEOVER_NS
 
     def observe(self, changed: Iterable[Row[Any]]) -> None:
         """Take account of records that this worker has written, which saves it a survey."""
@@ -272,8 +273,21 @@ class Queue:
                     lane.forget()
         elif job.place == "checking":
             self.next_timer_at = 0
+        elif job.is_sleeper:
+            self._note_sleeper(job.handler, job.due_at or 0)
         elif job.due_at is not None:
             self.next_timer_at = min(self.next_timer_at, self._firing_time(job.due_at, job.at))
+
+    def _note_sleeper(self, handler: str, due_at: int) -> None:
+        if handler in self.handlers:
+            self.wake_times[handler] = min(self.wake_times.get(handler, due_at), due_at)
+
+    def _open_sleepers(self, now: int) -> None:
+        """Make the lanes of the sleeping jobs that are due take part in the choice."""
+        for name in [name for name, due_at in self.wake_times.items() if due_at <= now]:
+            del self.wake_times[name]
+            lane = Sleepers(name, self._app.ctx.now, partial(self._note_sleeper, name))
+            self._lanes.setdefault(name, {}).setdefault(lane.prefix, lane).has_more = True
 
     def needs_intake(self) -> bool:
         """Return whether `admit` has anything to do."""
@@ -310,6 +324,7 @@ class Queue:
     def _choose(self, slots: int, excluded: set[LaneKind], errors: list[BaseException]) -> Steps[list[_Choice]]:
         """Take jobs from the lanes until `slots` of them can be claimed. `excluded` has the kinds that may not start."""
         now = self._app.ctx.now()
+        self._open_sleepers(now)
         names = [name for name in self._lanes if self._may_start(self.handlers[name])]
         rotation = deque(sorted(names, key=lambda name: self._turns.get((name, 0), 0)))
         turns = self._turns.copy()
@@ -574,7 +589,7 @@ def _read_head(reader: Reader) -> int:
 
 
 def _read_first_timer(reader: Reader) -> list[Row[Any]]:
-    return reading.first_rows(reader, keys.TIMERS, 1)
+    return list(store.checked(reader.scan(keys.TIMERS, keys.SLEEPERS, 1)))
 
 
 def _read_ready(reader: Reader, start: bytes = b"") -> list[Row[JobRecord]]:
@@ -589,4 +604,9 @@ def _rank(turns: dict[tuple[str, int], int], lane: Lane) -> tuple[int, int, int,
     """Order a handler's lanes by their first jobs: by priority, by whose turn it is, and by when they became due."""
     job = lane.jobs[0].record
     due_at = job.ready_at or job.due_at or job.at
-    return -job.priority, turns.get((job.handler, lane.kind), 0), due_at, job.ready_after or job.operation
+    return (
+        -job.priority,
+        turns.get((job.handler, lane.kind), 0),
+        due_at,
+        job.ready_after or job.previous or job.operation,
+    )

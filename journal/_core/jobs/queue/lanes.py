@@ -11,7 +11,7 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -22,10 +22,12 @@ from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import JOBS, LaneKind
 from journal._format.records import FINISHED, JobRecord
-from journal._store import PAGE_RECORDS, Basis, Reader, Row, pack_u64
+from journal._store import PAGE_RECORDS, Basis, LastPage, Reader, Row, checked, pack_u64, read_together
 
 PAGE_JOBS: Final = 64
 """The jobs that a worker reads for itself at a time from `READY`, or from a backlog that it shares."""
+TAKEOVER_NS: Final = 250_000_000
+"""How long a timer or a sleeping job that is due is left to another worker, which may be busy or dead."""
 _PAGES_AHEAD: Final = 4
 """How far a worker reads past the cursor for jobs of its own. This bounds how long a job waits for a busy worker."""
 _STALLED_SECONDS: Final = 0.2
@@ -116,6 +118,38 @@ class Lane:
         found = yield Read(lambda reader: reader.get(wanted), basis=set())
         unchanged = [row for row, now in zip(first, found, strict=True) if row.position == (now.position if now else 0)]
         self.jobs.extendleft(reversed(unchanged))
+
+
+class Sleepers(Lane):
+    """The jobs of a handler whose sleep is over. `note_time` is called with a time at which there will be more."""
+
+    def __init__(self, handler: str, now: Callable[[], int], note_time: Callable[[int], None]) -> None:
+        super().__init__(keys.sleepers_prefix(handler), LaneKind.RESUMED)
+        self._handler = handler
+        self._now = now
+        self._note_time = note_time
+
+    def refill(self, share: Share, taken: Container[bytes]) -> Steps[None]:
+        """Read the next jobs. All workers wake at the same moment, so each leaves the others some time for theirs."""
+        now, limit = self._now(), PAGE_JOBS * share.workers
+        self.basis = set()
+        rows, later = yield Read(partial(self._read, now + 1, limit), basis=self.basis)
+        fresh = [row for row in checked(rows) if keys.key_of(row.record) not in taken]
+        own = [row for row in fresh if share.includes(row.record)]
+        self.jobs = deque(own or [row for row in reversed(fresh) if row.record.due_at + TAKEOVER_NS <= now])
+        self.has_more = bool(rows) and not isinstance(rows, LastPage)
+        self.is_contended = share.workers > 1
+        if later:
+            self._note_time(later[self._handler])
+        if len(self.jobs) < len(fresh):
+            self._note_time(fresh[0].record.due_at + TAKEOVER_NS)
+
+    def _read(self, end: int, limit: int, reader: Reader) -> list[Any]:
+        return read_together(
+            reader,
+            lambda each: each.scan(self.prefix, self.prefix + pack_u64(end), limit),
+            partial(reading.read_wake_times, handlers=[self._handler], since=end),
+        )
 
 
 class Backlog(Lane):

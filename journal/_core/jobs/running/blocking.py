@@ -92,6 +92,8 @@ def _suspend(execution: Execution) -> Suspended:
         due_at=waits[0].due_at,
         topics=tuple(dict.fromkeys(topic for wait in waits for topic in wait.topics)),
         gather=shown.gather if len(waits) == 1 else None,
+        # `SLEEPERS` is in the order of time, so it cannot serve priorities.
+        is_sleeper=shown.reason == "sleep" and not (execution.handler.priority or execution.job.priority),
         yields_for=_yields_for(execution, waits),
         awaited_limits=awaited_limits.pop() if len(awaited_limits) == 1 else (),
         limited_since=min((wait.limited_since for wait in limited), default=0),

@@ -16,7 +16,7 @@ from journal._core.requests import Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import TIMERS
 from journal._format.records import JobRecord, LimitRecord
-from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64, prefix_end
+from journal._store import PAGE_RECORDS, Decision, Reader, Row, Write, pack_u64
 
 
 def fire_timers(app: AppContext) -> Steps[None]:
@@ -81,8 +81,8 @@ def _find_missing_source(reader: Reader, job: JobRecord) -> tuple[bytes | None, 
 
 
 def next_timer(reader: Reader) -> int | None:
-    """Return the next time at which a job can continue. The mere expiry of a count's entries does not qualify."""
-    for row in store.scan_valid(reader, TIMERS, prefix_end(TIMERS)):
+    """Return the time of the next timer that lets a job continue. The mere expiry of a count's entries does not."""
+    for row in store.scan_valid(reader, TIMERS, keys.SLEEPERS):
         if isinstance(row.record, JobRecord) or row.record.has_waiters:
             return int.from_bytes(row.key[1:9])
     return None
