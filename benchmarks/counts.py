@@ -242,6 +242,40 @@ def wake_up(new_url: NewUrl, jobs: int = 256) -> Iterator[Count]:
         yield Count("Round trips per job to resume after a sleep", len(_run_workers([app], done, jobs)) / jobs, 1.8)
 
 
+def _trips_after_sleep(url: str, *, is_same_worker: bool) -> int:
+    clock, marks = ManualClock(), list[int]()
+    with _polls_held_still(), contextlib.closing(App(url, concurrency=1, clock=clock)) as app:
+        price, charge = app.step(name="price")(lambda: 1), app.effect(name="charge")(lambda: None)
+        ship = app.effect(name="ship")(lambda: marks.append(len(statements)))
+
+        @app.handler
+        def work(task: str) -> None:
+            if task == "end the sleep":
+                clock.advance(1)
+                marks.append(len(statements))
+                return
+            price()
+            charge()
+            app.sleep("nap", 1)
+            ship()
+
+        work.submit("order", id="1")
+        if not is_same_worker:
+            app.recover()
+        work.submit("end the sleep", id="2")
+        with _distant_server() as statements:
+            app.recover()
+    return marks[1] - marks[0]
+
+
+def after_sleep(new_url: NewUrl) -> Iterator[Count]:
+    """Count from the end of a lone job's sleep until its next effect runs. Each `recover` is a new worker."""
+    yield Count(
+        "Round trips after a sleep, in the same worker", _trips_after_sleep(new_url(), is_same_worker=True), 4.5
+    )
+    yield Count("Round trips after a sleep, in another", _trips_after_sleep(new_url(), is_same_worker=False), 6.5)
+
+
 def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
     """Drain a backlog with four workers, whose effects share a limit that is never reached."""
     declare, _ = FEATURES["an effect with a concurrency limit"]
@@ -477,6 +511,7 @@ MEASURES = (
     lost_claims,
     features,
     wake_up,
+    after_sleep,
     shared_limit,
     idle_worker,
     busy_workers,

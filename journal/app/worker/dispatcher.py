@@ -17,6 +17,7 @@ from typing import Any, Final
 from journal._core.jobs.changes.endings import end_execution, end_quickly, release
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.model.states import appended
 from journal._core.jobs.queue.claims import Result
 from journal._core.jobs.services import timers
 from journal._format.job_index import key_of
@@ -314,12 +315,12 @@ class Dispatcher:
             self._batch_until = now + min((now - started) / 4, POLL_SECONDS)
         self.note(outcome.changed)
         for (ended, write), result in zip(endings, outcome.endings, strict=True):
-            self._after_ending(ended, write, result)
+            self._after_ending(services, ended, write, result)
         for error in outcome.errors:
             self._report(error)
         return outcome.has_progressed
 
-    def _after_ending(self, ended: Ended, write: Write | Decision, result: Result) -> None:
+    def _after_ending(self, services: Services, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner
         if isinstance(result, Conflict) and isinstance(write, Write) and runner and ended.ending:
             self._endings[ended] = end_execution(session.app, runner.execution.claim, ended.ending, session.ctx.now())
@@ -329,6 +330,8 @@ class Dispatcher:
                 self._is_stopping = True
             elif isinstance(result, JournalUnavailableError | JournalBusyError) and not self._is_stopping:
                 return  # Try again, so that the job need not run again.
+        elif runner and ended.ending and ended.ending.is_sleeper:
+            runner.execution.cache_history(services.queue.histories, appended(result))
         del self._endings[ended]
         session.executing.discard(ended.task.position)
 

@@ -23,6 +23,7 @@ from journal._core.reports import details
 from journal.app.worker import dispatcher
 from journal.app.worker.dispatcher import Dispatcher
 from tests.support.apps import DAY
+from tests.support.keys import key_in_job
 from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import Stub
@@ -74,6 +75,34 @@ def test_job_that_is_cancelled_as_it_wakes_stays_cancelled(site: Site, app: App,
     site.recover(after=60)
 
     assert (job.info().status, site.done) == ("cancelled", [])
+
+
+@pytest.mark.parametrize(
+    "change, result",
+    [("none", "first"), ("clear", "second"), ("cancel", None), ("pause", None)],
+)
+def test_worker_sees_a_change_during_a_short_sleep(
+    site: Site, app: App, races: Races, change: str, result: Any
+) -> None:
+    send = Stub("first", "second")
+    charge = app.effect(name="charge")(lambda: send())
+    job = app.handler(name="fulfil")(lambda _: [charge(), app.sleep("nap", 1)][0]).submit(1, id="a")
+
+    def intervene() -> None:
+        key = key_in_job(app.journal, "fulfil", "a", "charge")
+        match change:
+            case "clear":
+                app.journal.clear_effect(key, reason="refunded")
+            case "cancel":
+                job.cancel()
+            case "pause":
+                site.admin.pause("handler", "fulfil", **BY)
+        site.clock.advance(1)
+
+    races.after(Dispatcher, "_after_ending", intervene)
+    app.recover()
+
+    assert job.info().result == result
 
 
 def test_caller_and_worker_may_cancel_the_same_children(app: App, races: Races) -> None:
