@@ -11,12 +11,14 @@ from unittest import mock
 import pytest
 
 from journal import App, EffectUnresolvedError, NotPerformed, Retry, Uncertain
+from journal._core.jobs.running.recording import JobRecorder
 from journal._store import OwnerStatus
 from journal.app.worker.services import Services
 from journal.errors import EffectConflictError, EffectInFlightError, JournalBusyError
 from tests.support.apps import Crash
 from tests.support.keys import key_in_job
 from tests.support.postgres import free_port
+from tests.support.races import Races
 from tests.support.service import BY, COMPLETED, Site, status
 from tests.support.stubs import RecordingLogger, Stub
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
@@ -271,6 +273,16 @@ def test_late_failure_does_not_override_an_operator(cluster: Site) -> None:
         cluster.recover()
     cluster.run()
     assert status(job) == ("parked", "uncertain")
+
+
+@pytest.mark.lmdb
+def test_intent_is_withdrawn_if_a_failover_is_noticed_just_after_its_commit(site: Site, app: App, races: Races) -> None:
+    mail = site.effect("mail")
+    job = app.handler(name="fulfil")(lambda _: mail()).submit(1, id="a")
+    races.before(JobRecorder, "note_result", lambda: setattr(app.journal._store, "restored_at", 1))
+    site.run()
+
+    assert (status(job), site.done) == (COMPLETED, ["mail"])
 
 
 def test_job_that_went_on_keeps_the_outcome_that_it_saw(cluster: Site) -> None:

@@ -281,6 +281,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
 
     def confirm_start(self) -> Steps[None]:
         """Do not count a run that does not start."""
+        self.execution.check_claim(self.execution.claim)  # A failover may have followed the commit of the intent.
         try:
             yield from super().confirm_start()
         except (Delayed, *STORAGE_ERRORS):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, cast
@@ -16,7 +17,7 @@ from journal._core.jobs.model.states import appended, combine, supersede
 from journal._core.jobs.running.branches import CallId, OpenCall, call_id, first_position
 from journal._core.jobs.running.history import History
 from journal._core.jobs.running.reuse import despite_retention
-from journal._core.requests import Context, Log, Pause, Steps
+from journal._core.requests import Context, Log, Pause, Steps, Suspended
 from journal._format.job_index import JOBS, key_of
 from journal._format.records import CallRecord, JobRecord
 from journal._store import Conflict, Decision, Receipt, Row, Write, index_keys
@@ -163,11 +164,12 @@ class JobRecorder(Recorder):
         return combine([super().build(updates), guard])
 
     def note_result(self, own: Write, result: Receipt | Conflict) -> None:
-        """First check the claim. If the commit has succeeded, that is still the job's row."""
-        current: Row[JobRecord] | None = self.claim
+        """First check the claim. After a receipt, only the next check raises, because the caller may have an intent to end."""
         if isinstance(result, Conflict):
-            current = result.rows.get(JOBS + self._key, current)
-        self._check_claim(current)
+            self._check_claim(result.rows.get(JOBS + self._key, self.claim))
+        else:
+            with contextlib.suppress(Suspended):
+                self._check_claim(self.claim)
         super().note_result(own, result)
 
     def pin(self, call: CallRecord, seen_outcome: str, error: str | None, outcome: int, **fields: Any) -> None:
