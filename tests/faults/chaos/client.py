@@ -210,10 +210,13 @@ class Client:
             self._submit("invoice", ["stamp", "issue"])
 
     def _posters(self) -> None:
-        """Make more jobs due at one moment than their limit has slots."""
-        due_at = time.time() + 1
-        for _ in range(service.CONCURRENCY["proof"] + 2):
-            self._submit("poster", ["proof", "print"], delay=max(due_at - time.time(), 0))
+        """Submit more jobs in one commit than their limit has slots."""
+        names = [f"poster-{next(self._numbers)}" for _ in range(2 * service.CONCURRENCY["proof"])]
+        submit = partial(self._service.handlers["poster"].submit_all, [(name, name) for name in names])
+        for name in names:
+            self.jobs[name] = Expectation("poster", name, dict.fromkeys([f"{name}/proof", f"{name}/print"]))
+            self._requests.append((self.jobs[name], submit))
+        patiently(submit)
 
     def _edits(self) -> None:
         page = f"edit-{next(self._numbers)}"
