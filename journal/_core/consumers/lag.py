@@ -16,24 +16,13 @@ from journal._core.log.streams import check_in_log
 from journal._core.requests import Context, DeadlineError, Pause, Read, Steps
 from journal._core.validation import check_int
 from journal.errors import CompactedCursorError
-from journal.values import Committed
 from recovery.retry import Duration, to_seconds
-
-
-def first_unread(reader: _store.Reader, stream: str | None, after: int) -> Committed | None:
-    """Return the first event that `read` would yield after a position, with its payload not decoded.
-
-    Raises:
-        CompactedCursorError: That event was compacted.
-        CorruptRecordError: That event is corrupt.
-    """
-    return reading.Scan(reader, stream, after).first()
 
 
 def has_unread(reader: _store.Reader, stream: str | None, after: int) -> bool:
     """Return whether there is an event after a position, even a compacted one."""
     try:
-        return first_unread(reader, stream, after) is not None
+        return reading.Scan(reader, stream, after).first() is not None
     except CompactedCursorError:
         return True
 
@@ -71,7 +60,7 @@ def _handled_through(name: str, wanted: int, reader: _store.Reader) -> int:
     reached = row.cursor if row else -1
     if row and reached < wanted:
         with contextlib.suppress(CompactedCursorError):
-            first = first_unread(reader, row.stream, row.cursor)
+            first = reading.Scan(reader, row.stream, row.cursor).first()
             reached = first.position - 1 if first else head
     check_in_log(reader, wanted, head)
     check_not_lost(reader, wanted, max(head, reached))

@@ -122,10 +122,7 @@ class _Compaction(msgspec.Struct, frozen=True):
     def _check_cursors(self, reader: _store.Reader, epoch: Epoch, last: int) -> None:
         for saved in needed.cursors_of(read_cursors(reader), self.stream, epoch):
             if saved.cursor < last and cursor_key(saved.name) not in self.past_cursors:
-                reason = (
-                    f"saved cursor {saved.name!r} is at {saved.cursor}, before position {last}; "
-                    "let its reader catch up, or delete it, which skips the effects of its unread operations"
-                )
+                reason = needed.describe_unread(saved, last)
                 self._reject(reader, reason, saved.cursor, f"past_cursors=[{saved.name!r}]", cursor=saved.name)
 
     def _check_effects(self, reader: _store.Reader, epoch: Epoch) -> None:

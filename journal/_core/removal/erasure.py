@@ -19,7 +19,7 @@ from journal._core import history
 from journal._core.jobs.model import reading as job_reading
 from journal._core.jobs.model.states import combine, erase, supersede
 from journal._core.log import outbox
-from journal._core.log.cursors import read_cursors
+from journal._core.log.cursors import HANDLER_PREFIX, read_cursors
 from journal._core.log.reading import envelopes
 from journal._core.log.streams import FIRST_EPOCH, read_epoch, read_stream
 from journal._core.removal import needed
@@ -238,7 +238,7 @@ class _Plan:
             return
         behind = [saved for saved in read_cursors(self.reader) if saved.cursor < position]
         needed.check_read(behind, stream, epoch, position)
-        handlers = [each.name.removeprefix(job_reading.CURSOR_PREFIX) for each in behind if each.stream == stream]
+        handlers = [each.name.removeprefix(HANDLER_PREFIX) for each in behind if each.stream == stream]
         names = [job_reading.JobName(handler, operation.op_id) for handler in handlers]
         for job in filter(None, job_reading.find_jobs(self.reader, names)):
             self._check_job(job.record)

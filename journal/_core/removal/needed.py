@@ -16,6 +16,7 @@ from journal._core.effects import ledger
 from journal._core.effects.reading import checked_record, effect_key_of
 from journal._core.jobs.changes import late_outcomes, resuming
 from journal._core.jobs.model import reading
+from journal._core.log.cursors import HANDLER_PREFIX
 from journal._core.log.streams import Epoch, read_epoch
 from journal._format import job_index as keys, records
 from journal._format.job_index import CALLERS, JOBS, callee_key, key_of
@@ -126,18 +127,22 @@ def is_needed_by_descendants(reader: Reader, job: JobRecord, limit: int | None) 
 def cursors_of(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch) -> list[SavedCursor]:
     """Return the cursors that need a stream's later operations. That of a handler may lag behind its finished jobs."""
     own = (saved for saved in cursors if saved.stream == stream or (saved.stream is None and not epoch.is_private))
-    return [saved for saved in own if not saved.name.startswith(reading.CURSOR_PREFIX)]
+    return [saved for saved in own if not saved.name.startswith(HANDLER_PREFIX)]
 
 
 def check_read(cursors: Iterable[SavedCursor], stream: str, epoch: Epoch, position: int) -> None:
     """Raise `InvalidCompactionError` if a saved cursor has not reached a stream's operation at `position`."""
     for saved in cursors_of(cursors, stream, epoch):
         if saved.cursor < position:
-            reason = (
-                f"saved cursor {saved.name!r} has not reached position {position}; "
-                "let its reader catch up, or delete it, which skips the effects of its unread operations"
-            )
-            raise InvalidCompactionError(stream, reason, saved.name)
+            raise InvalidCompactionError(stream, describe_unread(saved, position), saved.name)
+
+
+def describe_unread(saved: SavedCursor, position: int) -> str:
+    """Return the reason why a cursor keeps the operation at `position` from being removed."""
+    return (
+        f"saved cursor {saved.name!r} has not reached position {position}; "
+        "let its reader catch up, or delete it, which skips the effects of its unread operations"
+    )
 
 
 def effects_needing_operations(
@@ -170,7 +175,7 @@ def check_finished(reader: Reader, stream: str, through: int) -> None:
     for name, first in reading.first_unfinished(reader, streams).items():
         if first <= through:
             reason = f"handler {name!r} has an unfinished job for position {first}; let it finish or cancel it"
-            raise InvalidCompactionError(stream, reason, reading.CURSOR_PREFIX + name)
+            raise InvalidCompactionError(stream, reason, HANDLER_PREFIX + name)
 
 
 def check_not_awaited(reader: Reader, stream: str, through: int) -> None:
@@ -187,7 +192,7 @@ def check_not_awaited(reader: Reader, stream: str, through: int) -> None:
                 f"job {waiter.op_id!r} of handler {waiter.handler!r} may still read job {awaited.op_id!r} at position "
                 f"{awaited.operation}; let it finish or cancel it"
             )
-            raise InvalidCompactionError(stream, reason, reading.CURSOR_PREFIX + awaited.handler)
+            raise InvalidCompactionError(stream, reason, HANDLER_PREFIX + awaited.handler)
 
 
 def _awaited_jobs(reader: Reader) -> Iterator[tuple[JobRecord, JobRecord]]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from journal import _store, errors
 from journal._codec.keys import decode_key
-from journal._core.consumers import lag, ownership
+from journal._core.consumers import ownership
 from journal._core.effects import ledger
 from journal._core.log import cursors, reading, restores, streams
 from journal._core.reports.causes import cause_of
@@ -99,7 +99,7 @@ def _next_event(reader: _store.Reader, row: records.CursorRow) -> tuple[Committe
     if len(tails) > _STREAMS_MAX:
         return None, False
     epochs = streams.read_epochs(reader, {tail.key[1:].decode() for tail in tails if tail.position > after})
-    events = [lag.first_unread(reader, name, after) for name, epoch in epochs.items() if not epoch.is_private]
+    events = [reading.Scan(reader, name, after).first() for name, epoch in epochs.items() if not epoch.is_private]
     return min(filter(None, events), key=attrgetter("position"), default=None), True
 
 

@@ -30,8 +30,6 @@ from journal._support.marks import mark_misuse
 from journal.errors import JobConflictError, JobNotFoundError
 from journal.values import JobInfo
 
-CURSOR_PREFIX: Final = HANDLER_PREFIX
-"""Precedes a handler's name in the name of its saved cursor."""
 _KEYS_PER_READ: Final = 2_048
 """Bounds the size of one reply from a remote store."""
 
@@ -69,7 +67,7 @@ class BacklogPage(msgspec.Struct, frozen=True):
 
 def handler_cursor_key(handler: str) -> bytes:
     """Return the row key of a handler's saved cursor."""
-    return store.CURSORS + (CURSOR_PREFIX + handler).encode()
+    return store.CURSORS + (HANDLER_PREFIX + handler).encode()
 
 
 def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | None]:
