@@ -19,6 +19,7 @@ from journal._format.records import (
     VIA_RESOLVE,
     VIA_RUN,
     AppRecord,
+    CompactionRecord,
     EffectEntry,
     EpochRecord,
     ExpiredId,
@@ -56,6 +57,9 @@ PENDING_OUTCOMES: Final = b"\x3f"  # as in LATE_OUTCOMES -> a late outcome that 
 IDENTITIES: Final = b"\x40"  # stream + epoch + op_id -> OperationRecord, or TombstoneRecord
 EPOCHS: Final = b"\x41"  # stream -> its last EpochRecord
 REPLICAS: Final = b"\x42"  # stream + replica -> ReplicaRecord
+FLOORS: Final = b"\x44"  # order + position + digest of a public stream -> its CompactionRecord in EPOCHS
+BY_LAST_DROPPED: Final = FLOORS + b"d"
+BY_FLOOR: Final = FLOORS + b"f"
 STREAMS: Final = b"\x50"  # stream -> its last operation or reset; has the sequence as its value, and no record
 PRUNED: Final = b"\x60"  # digest of a key in EFFECTS or STEPS -> PrunedRecord or TombstoneRecord
 GAPS: Final = b"\x6a"  # last position of a gap -> GapRecord
@@ -85,6 +89,7 @@ INDEX_TABLES: Final = {
     IDENTITIES: "identities",
     EPOCHS: "epochs",
     REPLICAS: "replicas",
+    FLOORS: "floors",
     STREAMS: "streams",
     PRUNED: "pruned",
     GAPS: "gaps",
@@ -154,6 +159,8 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     if isinstance(record, StepRecord):
         return (STEPS + shorten(record.key),)
     if isinstance(record, EpochRecord):
+        if isinstance(record, CompactionRecord) and not record.is_private:
+            return (EPOCHS + record.stream.encode(), *floor_keys(record.stream, record.floor, record.through))
         return (EPOCHS + record.stream.encode(),)
     if isinstance(record, ReplicaRecord):
         return (replica_key(record.stream, record.replica),)
@@ -166,6 +173,12 @@ def index_keys(record: LogRecord) -> tuple[bytes, ...]:
     if isinstance(record, GapRecord):
         return (GAPS + pack_u64(record.last),)
     return () if record.key is None else (PRUNED + record.key,)
+
+
+def floor_keys(stream: str, last_dropped: int, floor: int) -> tuple[bytes, bytes]:
+    """Return the keys of a compacted stream in `FLOORS`. The last row in each order has the highest position."""
+    name = digest(stream.encode())
+    return BY_LAST_DROPPED + pack_u64(last_dropped) + name, BY_FLOOR + pack_u64(floor) + name
 
 
 def tombstone_key(tombstone: ExpiredId | ExpiredKey) -> bytes:

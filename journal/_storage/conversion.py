@@ -12,9 +12,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from journal._format.job_index import EXPIRY
-from journal._format.records import CursorRow, HandlerRow
+from journal._format.records import CompactionRecord, CursorRow, HandlerRow
 from journal._store import (
     CURSORS,
+    EPOCHS,
     HANDLERS,
     PAGE_RECORDS,
     WORKERS,
@@ -34,12 +35,15 @@ _EMPTIED_TABLES: Final = (
 
 
 def convert(reader: Reader) -> Write:
-    """Return the rows to put or delete, and the records to append. The write has no guards and no rewrites.
+    """Return the rows to put or delete, the records to append, and the records to index. The write has no guards.
 
     Add each step of the migration here. A step must not read the whole log, because the service is stopped meanwhile.
     """
     deletions = [(key, None) for table in _EMPTIED_TABLES for key in _keys(reader, table)]
-    return Write(rows=[*deletions, *_keep_streams_public(reader)])
+    compactions = [
+        (row.position, row.record) for row in scan_all(reader, EPOCHS) if type(row.record) is CompactionRecord
+    ]
+    return Write(rows=[*deletions, *_keep_streams_public(reader)], rewrites=compactions)
 
 
 def _keep_streams_public(reader: Reader) -> Iterator[tuple[bytes, bytes]]:

@@ -5,6 +5,7 @@ An operation is an `OperationRecord` in the log. These index tables of `journal.
     IDENTITIES  each operation, by stream, epoch and op_id
     STREAMS     the last sequence of each stream
     EPOCHS      the last record that has reset a stream, compacted it or made it private
+    FLOORS      the compacted public streams, sorted by how far they are compacted
     REPLICAS    the actor that owns each replica of a stream
 
 These data tables are written explicitly:

@@ -10,7 +10,8 @@ import msgspec
 from journal._core.log.restores import check_not_lost
 from journal._core.validation import check_int
 from journal._format.records import EpochRecord, PrivateRecord, ResetRecord
-from journal._store import EPOCHS, STREAMS, Reader, Row, checked, scan_all
+from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, floor_keys
+from journal._store import EPOCHS, STREAMS, Reader, Row, checked, prefix_end
 from journal.errors import CompactedCursorError, InvalidCursorError
 
 
@@ -74,15 +75,20 @@ def read_stream(reader: Reader, stream: str) -> tuple[Epoch, int]:
 
 def read_floor(reader: Reader, stream: str | None) -> int:
     """Read a stream's last compacted position, or the highest of all public streams if `stream` is `None`."""
-    return max((epoch.floor for epoch in _covered_epochs(reader, stream)), default=0)
+    return _highest_epoch(reader, stream, BY_FLOOR).floor
 
 
-def _covered_epochs(reader: Reader, stream: str | None) -> list[Epoch]:
-    """Read the epoch of one stream, or those of all public streams that were reset or compacted."""
-    if stream is None:
-        epochs = map(epoch_of, checked(scan_all(reader, EPOCHS)))
-        return [epoch for epoch in epochs if not epoch.is_private]
-    return [read_epoch(reader, stream)]
+def _highest_epoch(reader: Reader, stream: str | None, order: bytes) -> Epoch:
+    """Read the epoch of one stream, or that of the public stream which comes last in an order of `FLOORS`."""
+    if stream is not None:
+        return read_epoch(reader, stream)
+    rows = reader.scan_back(order, prefix_end(order), 1)
+    return epoch_of(next(checked(rows), None))
+
+
+def floor_deletions(stream: str, epoch: Epoch) -> list[tuple[bytes, bytes | None]]:
+    """Return the `Write.rows` for a record that changes the floor of a stream, or makes the stream private."""
+    return [(key, None) for key in floor_keys(stream, epoch.last_dropped, epoch.floor)]
 
 
 def check_in_log(reader: Reader, cursor: int, head: int | None = None) -> int:
@@ -105,6 +111,10 @@ def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | No
     """
     head = check_in_log(reader, cursor, head)
     check_not_lost(reader, cursor, head)
-    epochs = _covered_epochs(reader, stream)
-    if any(cursor < epoch.last_dropped for epoch in epochs):
-        raise CompactedCursorError(int(cursor), max(epoch.floor for epoch in epochs), stream)
+    check_not_compacted(reader, stream, cursor)
+
+
+def check_not_compacted(reader: Reader, stream: str | None, cursor: int) -> None:
+    """Raise `CompactedCursorError` if an operation after a cursor was compacted."""
+    if cursor < _highest_epoch(reader, stream, BY_LAST_DROPPED).last_dropped:
+        raise CompactedCursorError(int(cursor), read_floor(reader, stream), stream)

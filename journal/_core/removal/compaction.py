@@ -22,7 +22,7 @@ from journal._core.log.reading import Scan
 from journal._core.log.restores import check_not_lost
 from journal._core.log.schemas import Schema, decode_envelope
 from journal._core.log.snapshots import Projector, read_snapshot
-from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_floor, read_stream
+from journal._core.log.streams import FIRST_EPOCH, Epoch, floor_deletions, read_epoch, read_floor, read_stream
 from journal._core.removal import needed
 from journal._core.requests import Callback, Context, Read, Steps
 from journal._core.validation import check_bool, check_int, check_iterable, check_stream
@@ -89,9 +89,8 @@ class _Compaction(msgspec.Struct, frozen=True):
         if not last:
             return _store.Write(space_class=_store.SpaceClass.CLEANUP)
         passed = [row.key for row in _store.checked(_store.scan_all(reader, _store.PASSED))]
-        rows: list[tuple[bytes, bytes | None]] = [
-            (key, None) for key in passed if self._drops(reader, int.from_bytes(key[1:9]))
-        ]
+        rows = floor_deletions(self.stream, epoch)
+        rows += [(key, None) for key in passed if self._drops(reader, int.from_bytes(key[1:9]))]
         floor = last if last > epoch.start else 0
         if floor:  # operations of earlier epochs cannot be read, so nothing depends on them
             needed.check_finished(reader, self.stream, last)
@@ -232,7 +231,8 @@ def reset(ctx: Context, stream: Any) -> Steps[int]:
             if unread := Scan(reader, stream, max(saved.cursor, epoch.floor)).first():
                 needed.check_read([saved], stream, epoch, unread.position)
         record = records.ResetRecord(stream, epoch.number + 1, at, epoch.position, epoch.is_private)
-        return _store.Write({}, [record], [(_store.SNAPSHOTS + stream.encode(), None)], answer=record.epoch)
+        rows = [(_store.SNAPSHOTS + stream.encode(), None), *floor_deletions(stream, epoch)]
+        return _store.Write({}, [record], rows, answer=record.epoch)
 
     yield Read(lambda reader: needed.check_not_awaited(reader, stream, reader.head()), is_long=True)
     return int((yield _store.Decision(decide)).write.answer)

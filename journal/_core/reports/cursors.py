@@ -84,13 +84,7 @@ def _status(
 def _next_event(reader: _store.Reader, row: records.CursorRow) -> tuple[Committed | None, bool]:
     """Return the event at which `recover` would continue, and whether the search for it was complete."""
     after = restores.surviving_cursor(reader, row.cursor, reader.head())
-    if (
-        row.stream is None
-        and reader.scan(_store.EPOCHS, _store.prefix_end(_store.EPOCHS), _STREAMS_MAX + 1)[_STREAMS_MAX:]
-    ):
-        streams.check_in_log(reader, after)  # Too many floors to read. The scan still finds a compacted first event.
-    else:
-        streams.check_cursor(reader, row.stream, after)
+    streams.check_cursor(reader, row.stream, after)
     scan = reading.Scan(reader, row.stream, after)
     event = scan.first(_PAGES_MAX)
     if event is not None or scan.is_done or row.stream is not None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from journal._format.records import FORMAT_VERSION
-from journal._storage import conversion, transfer
+from journal._storage import conversion, rewrites, transfer
 from journal._storage.postgres import owners, schema
 from journal._storage.postgres.batch import Batch
 from journal._storage.postgres.client import LOCAL_SETTINGS, Client, Connection, StatementError
@@ -95,7 +95,7 @@ class _Migration:
 
     def _apply(self, write: Write, witness: Witness) -> None:
         batch = Batch()
-        batch.add(write, {}, None)
+        batch.add(write, {}, rewrites.plan_rewrites(write.rewrites, stored={}, head=0))
         # No handle writes as owner 0, and each migration has a higher number than the last.
         request = batch.encode(owner=0, number=FORMAT_VERSION, reserve_for=None, is_first_request=False)
         reply = self.connection.execute(self.client.address.qualify(_APPLY), (witness.to_composite(), request))

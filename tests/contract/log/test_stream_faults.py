@@ -13,6 +13,7 @@ from journal import Intent, Journal
 from journal._core.log import append
 from journal._core.removal import pruning
 from journal._format.records import CompactionRecord, DeletionRow
+from journal._format.tables import FLOORS
 from journal._runtime import state_cache
 from journal._storage.lmdb.format import RANGES, log_key
 from journal._store import DELETIONS, EPOCHS, PAGE_RECORDS, PASSED, STREAMS, encode, pack_u64
@@ -91,8 +92,18 @@ def test_corrupt_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     with pytest.raises(CorruptRecordError):
         list(j.read(after=1))
     with pytest.raises(CorruptRecordError):
-        j.floor()
+        j.floor("t")
     assert {finding.table for finding in j.verify(deep=True)} == {"epochs"}
+
+
+@pytest.mark.lmdb
+def test_corrupt_floor_is_reported(j: Journal, corrupt: Corrupt) -> None:
+    j.compact("s", 1)
+    j = corrupt(FLOORS)
+
+    with pytest.raises(CorruptRecordError):
+        j.save_cursor("reader", 0)
+    assert {finding.table for finding in j.verify()} == {"floors"}
 
 
 @pytest.mark.lmdb

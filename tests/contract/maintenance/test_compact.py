@@ -833,3 +833,21 @@ def test_retention_methods_raise_after_close(j: Journal) -> None:
     for call in calls:
         with pytest.raises(journal.errors.JournalClosedError):
             call()
+
+
+def test_floor_of_all_streams_follows_compactions_and_resets(j: Journal) -> None:
+    fill(j, 2, "a")
+    fill(j, 3, "b")
+    j.compact("a", 5)
+    j.compact("b", 3)
+    j.compact("b", 4)
+
+    assert (j.floor(), positions(j, after=4)) == (5, [5])
+    with pytest.raises(CompactedCursorError):
+        j.save_cursor("reader", 3)
+
+    j.reset("b")
+    assert (j.floor(), positions(j, after=2)) == (5, [])
+    j.reset("a")
+    assert (j.floor(), positions(j)) == (0, [])
+    assert list(j.verify()) == []

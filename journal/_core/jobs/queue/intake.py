@@ -83,7 +83,7 @@ def _registration(
         elif not saved[handler.name].is_classified:  # A worker must be able to start on a full journal.
             row = _handler_row(handler, saved[handler.name].start)
             writes.append(Write(rows=[row], space_class=store.SpaceClass.CLEANUP))
-    writes.append(Write(records=privacy.classify(reader, hooks, handlers, saved, at)))
+    writes += privacy.classify(reader, hooks, handlers, saved, at)
     writes.append(Write(rows=_unsaved_effects(reader, effects)))
     return combine(writes)
 

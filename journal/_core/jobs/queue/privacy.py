@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterator, Mapping
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import HandlerSpec
 from journal._core.log.hooks import Hooks
-from journal._core.log.streams import FIRST_EPOCH, Epoch, read_epoch, read_epochs, read_stream
+from journal._core.log.streams import FIRST_EPOCH, Epoch, floor_deletions, read_epoch, read_epochs, read_stream
 from journal._format.records import HandlerRow, PrivateRecord
-from journal._store import SNAPSHOTS, Reader
+from journal._store import SNAPSHOTS, Reader, Write
 
 
 def private_streams(reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec]) -> set[str]:
@@ -38,12 +38,11 @@ def check_named_streams(reader: Reader, hooks: Hooks, handlers: Collection[Handl
 
 def classify(
     reader: Reader, hooks: Hooks, handlers: Collection[HandlerSpec], saved: Mapping[str, HandlerRow], at: int
-) -> list[PrivateRecord]:
-    """Return the records to commit with the rows of the handlers that are not classified yet."""
-    return [
-        PrivateRecord(stream, epoch.number, at, epoch.position, epoch.start, epoch.last_dropped, epoch.floor)
-        for stream, epoch in _newly_private(reader, hooks, handlers, saved)
-    ]
+) -> Iterator[Write]:
+    """Yield the writes to commit with the rows of the handlers that are not classified yet."""
+    for stream, epoch in _newly_private(reader, hooks, handlers, saved):
+        record = PrivateRecord(stream, epoch.number, at, epoch.position, epoch.start, epoch.last_dropped, epoch.floor)
+        yield Write(records=[record], rows=floor_deletions(stream, epoch))
 
 
 def _newly_private(
