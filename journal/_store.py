@@ -183,7 +183,8 @@ class Decision(msgspec.Struct, frozen=True):
     `decide` is pure and may be called again. It sees earlier writes of the same commit. Its second argument is a cache
     that it shares with the other decisions of that commit, and that is discarded if the commit is not completed.
     The result of `head` is only a lower bound: unrelated records may be appended before the write. A remote store may
-    call `decide` ahead of time and interrupt it at its first read, so it must not call a user's function before that.
+    call `decide` ahead of time and interrupt it at its first read, so before that it may call a reducer, but no other
+    function of the user.
 
     Attributes:
         decide: Computes the write.
@@ -402,7 +403,7 @@ def key_range(key: bytes) -> KeyRange:
 
 
 class BatchReader(ABC):
-    """A `Reader` that can send several reads in one round trip. Use it through `read_together`."""
+    """A `Reader` that can send several reads in one round trip. Use it through `read_together` or `read_ahead`."""
 
     @abstractmethod
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
@@ -411,9 +412,16 @@ class BatchReader(ABC):
 
 def read_together(reader: Reader, *functions: Callable[[Reader], Any]) -> list[Any]:
     """Call functions that only read, in order, and return their results. Their first reads may share a round trip."""
-    if isinstance(reader, BatchReader):
-        reader = reader.prefetch(functions)
+    reader = read_ahead(reader, *functions)
     return [function(reader) for function in functions]
+
+
+def read_ahead(reader: Reader, *functions: Callable[[Reader], Any]) -> Reader:
+    """Return a reader that may answer the first read of each function from one snapshot, however much later it comes.
+
+    If `reader` is such a reader and has all of the answers, its snapshot is kept. Otherwise a new one replaces it.
+    """
+    return reader.prefetch(functions) if isinstance(reader, BatchReader) else reader
 
 
 def scan_all(reader: Reader, prefix: bytes) -> Iterator[Row]:

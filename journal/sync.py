@@ -984,7 +984,7 @@ class Journal(JournalBase):
         """Save a bookmark (a cursor) under a name, so that your code can continue reading from there after a restart.
 
         Pass the result of `recover`, or the `position` of the last event that you handled from `read`. Get it back with
-        `cursor(name)`.
+        `cursor(name)`. A call that would change nothing makes no commit.
 
         A saved cursor also protects unread events: `compact` refuses to delete those after it. That applies to all
         streams, or only to `stream` if you pass it.

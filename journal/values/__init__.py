@@ -197,7 +197,7 @@ class SavedCursor(msgspec.Struct, _Response, frozen=True):
         name: The name under which it was saved.
         cursor: The number of the last record that its reader has handled.
         stream: The stream (named list of events) that the reader follows, or `None` for all streams.
-        at: When it was saved, in nanoseconds since the Unix epoch.
+        at: When it was saved, in nanoseconds since the Unix epoch. A save that changes nothing keeps this time.
     """
 
     name: str

@@ -5,15 +5,16 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 from operator import methodcaller
 from typing import Final, get_args
 
 import msgspec
 
 from journal import _store, errors
-from journal._codec.keys import decode_key
+from journal._codec.keys import decode_key, encode_key
 from journal._core import requests
 from journal._core.consumers.planned import PlannedEffect
 from journal._core.effects import ledger, protocol
@@ -22,7 +23,7 @@ from journal._core.log import outbox, reading
 from journal._core.log.cursors import read_row
 from journal._core.log.hooks import Hooks
 from journal._core.log.restores import last_restore, may_have_lost, surviving_cursor
-from journal._core.log.streams import check_cursor
+from journal._core.log.streams import check_cursor, cursor_reads
 from journal._core.validation import (
     check_choice,
     check_function,
@@ -38,6 +39,14 @@ from recovery.walker import ANSWERS, Walker
 
 _PROGRESS_SECONDS: Final = 0.1
 """The shortest time between two calls of `progress`."""
+
+_UNFINISHED: Final = (records.INTENT, records.RELEASED, records.FAILED)
+_UNFINISHED_TABLES: Final = (ledger.phase_prefix(records.INTENT), ledger.phase_prefix(records.FAILED))
+_FEW_EFFECTS: Final = 8
+"""Up to this many unfinished effects are cheaper to read than to search."""
+_READ_FEW: Final = [methodcaller("scan", table, _store.prefix_end(table), _FEW_EFFECTS) for table in _UNFINISHED_TABLES]
+_RECENT_RECORDS: Final = 64
+"""With more unfinished effects, a walk that starts this near the head searches the log for its own."""
 
 _Operation = Operation[Committed, PlannedEffect]
 
@@ -55,7 +64,6 @@ def recover(
     """Run or reuse each operation's intents, and return the settled cursor. See `Journal.recover`."""
     check_int(from_cursor, "from_cursor")
     options = check_options(options, is_async=ctx.is_async)
-    yield from outbox.drain(ctx, hooks)
     source = JournalSource(ctx, options, caller)
     cursor = yield from source.seek(hooks, from_cursor)
     settled = yield from Walker(source, cursor, options, always_reports=caller is not None).walk()
@@ -111,16 +119,22 @@ class JournalSource:
 
     def seek(self, hooks: Hooks, from_cursor: int) -> requests.Steps[int]:
         """Choose the operations to walk, up to the present end of the log. Return the cursor before the first."""
-        stream, limit = self._options.stream, self._options.limit
-        self._head = yield requests.Read(reading.head)  # This comes first, because it may reveal a failover.
-        self._restore = yield from last_restore(self._ctx)
+        ctx, stream, limit = self._ctx, self._options.stream, check_limit(self._options.limit)
         cursor = int(from_cursor)
+        first_read = reading.Scan(ctx.store, stream, max(cursor, 0)).next_read(limit)
+        reads = (outbox.first_page, *cursor_reads(stream), first_read)
+        reader = yield requests.Read(lambda store: _store.read_ahead(store, *reads))
+        if ctx.drains_outbox and (yield requests.Read(lambda _: outbox.first_page(reader))):
+            yield from outbox.drain(ctx, hooks)
+            reader = ctx.store
+        self._head = yield requests.Read(lambda _: reader.head())  # This comes first, because it may reveal a failover.
+        self._restore = yield from last_restore(ctx)
         if self._restore is not None:
+            reader = ctx.store  # The restore may have lost what was read ahead.
             cursor = yield requests.Read(partial(surviving_cursor, cursor=cursor, head=self._head))
-        self._scan = reading.Scan(self._ctx.store, stream, cursor)
-        pages = self._scan.pages(hooks.schema, check_limit(limit))
-        self._pages = reading.unless_lost(self._ctx.store, pages, cursor)
-        yield requests.Read(partial(check_cursor, stream=stream, cursor=cursor, head=self._head))
+        self._scan = reading.Scan(reader, stream, cursor)
+        self._pages = reading.unless_lost(ctx.store, self._scan.pages(hooks.schema, limit), cursor)
+        yield requests.Read(lambda _: check_cursor(reader, stream, cursor, self._head))
         return cursor
 
     def pass_trailing_jobs(self, settled: Settled) -> Settled:
@@ -157,7 +171,8 @@ class JournalSource:
 
     def prefetch(self, operations: list[_Operation]) -> requests.Steps[None]:
         if self._unfinished is None:
-            self._unfinished = yield requests.Read(self._read_unfinished, is_long=True)
+            read = partial(self._read_unfinished, operations[0].committed.position)
+            self._unfinished = yield requests.Read(read, is_long=True)
         for operation in operations:
             committed = operation.committed
             identity = (committed.stream, committed.epoch, committed.op_id)
@@ -175,21 +190,39 @@ class JournalSource:
                 else:
                     effect.progress.last_seen = row
 
-    def _read_unfinished(self, reader: _store.Reader) -> dict[object, list[bytes]]:
+    def _read_unfinished(self, first: int, reader: _store.Reader) -> dict[object, list[bytes]]:
         """Return the encoded keys of the effects that `on_unresolved` passed or that may be orphaned, by operation.
 
-        An operation appears under its position, under `(stream, epoch, op_id)`, or under both.
+        An operation appears under its position, under `(stream, epoch, op_id)`, or under both. Those before position
+        `first` may be left out.
         """
         keys: dict[object, list[bytes]] = defaultdict(list)
-        for row in _store.scan_all(reader, _store.PASSED):
+        marks = (_store.PASSED + _store.pack_u64(first), _store.prefix_end(_store.PASSED))
+        reader = _store.read_ahead(reader, lambda each: list(_store.scan_range(each, *marks)), *_READ_FEW)
+        for row in _store.scan_range(reader, *marks):
             if row.problem is None:
                 keys[int.from_bytes(row.key[1:9])].append(row.value)
                 self._passed.add(row.key)
-        for row in ledger.scan_phases(reader, records.INTENT, records.FAILED) if self._finds_orphans else ():
-            if row.problem is None and ledger.may_have_happened(row.record):
+        for row in self._possible_orphans(first, reader) if self._finds_orphans else ():
+            if row.problem is None and row.record.phase in _UNFINISHED and ledger.may_have_happened(row.record):
                 for link in (row.record.operation, decode_key(row.record.key)[:3]):
                     keys[link].append(row.record.key)
         return keys
+
+    def _possible_orphans(self, first: int, reader: _store.Reader) -> Iterable[_store.Row]:
+        """Return the last events of some effects, including the unfinished ones of the operations from `first` on."""
+        pages = [read(reader) for read in _READ_FEW]
+        if all(not page or isinstance(page, _store.LastPage) for page in pages):
+            return chain(*pages)
+        recent = reader.read_log(first - 1, _RECENT_RECORDS) if self._head - first < _RECENT_RECORDS else []
+        if not recent or recent[-1].position < self._head:
+            return ledger.scan_phases(reader, records.INTENT, records.FAILED)
+        # An effect that has an operation's position follows it in the log. One that has its ID in the key may precede it.
+        events = [row for row in recent if isinstance(row.record, records.EffectEntry)]
+        latest = {row.record.key: row for row in events if row.record.phase is not records.LATE}
+        operations = [row.record for row in recent if isinstance(row.record, records.OperationRecord)]
+        scans = [partial(_named_after, each, table) for each in operations for table in _UNFINISHED_TABLES]
+        return chain(latest.values(), *_store.read_together(reader, *scans))
 
     def find_orphan(self, operation: _Operation) -> requests.Steps[errors.Key | None]:
         if not operation.unfinished:
@@ -247,6 +280,12 @@ class JournalSource:
             self._reported_at = now
             head = yield requests.Read(reading.head)
             yield requests.Callback(self._options.progress, (Cursor(cursor), head))
+
+
+def _named_after(operation: records.OperationRecord, table: bytes, reader: _store.Reader) -> list[_store.Row]:
+    """Read the effects in a table whose keys start with an operation's identity, as far as a row's key holds that."""
+    prefix = encode_key((operation.stream, operation.epoch, operation.op_id[: _store.NAME_BYTES_MAX]))
+    return list(_store.scan_all(reader, table + prefix[: _store.NAME_BYTES_MAX]))
 
 
 def _passed_key(position: int, encoded_key: bytes) -> bytes:

@@ -139,7 +139,8 @@ def commit_operations(
         guards, records = _guards_and_records(new, epochs, at)
         runs_hooks = hooks.run_on_append and not all(map(_is_private, epochs.values()))
         if runs_hooks or expected or replica is not None:
-            reply = yield from CheckedWrite(hooks, guards, records, epochs, expected, replica).commit(commit)
+            checked = CheckedWrite(hooks, guards, records, epochs, expected, replica)
+            reply = yield from checked.commit(commit, is_remote=ctx.store.is_remote)
         elif commit is not None:
             reply = yield from commit(partial(extended, _store.Write(guards, records)), records)
         else:

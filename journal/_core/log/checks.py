@@ -15,7 +15,7 @@ from journal._core.log.streams import Epoch, sequence_of
 from journal._core.requests import Steps
 from journal._format.records import OperationRecord, ReplicaRecord
 from journal._store import STREAMS, Conflict, Decision, DecisionCache, Reader, Receipt, Write
-from journal.errors import SequenceConflictError
+from journal.errors import InvalidOperationError, SequenceConflictError
 
 RequestWith = Callable[[Write], Write | Decision]
 """Returns the request that appends some operations, followed by the guards, records and rows of its argument."""
@@ -42,12 +42,14 @@ class CheckedWrite(msgspec.Struct):
     _loaded: dict[str, State] = {}  # The handle's cache may be too small to keep these until the commit.
     _generation: int = 0
 
-    def commit(self, commit: Commit | None) -> Steps[Receipt | Conflict]:
+    def commit(self, commit: Commit | None, *, is_remote: bool) -> Steps[Receipt | Conflict]:
         """Commit the operations, and cache the new states. The position in the receipt is that of the first operation."""
         self._generation = self.hooks.states.generation
         for stream, epoch in self.epochs.items():
             if self.hooks.reducer is not None and not epoch.is_private:
                 self._projectors[stream] = Projector(self.hooks, stream)
+        if is_remote and commit is None and (receipt := (yield from self._commit_without_reading())):
+            return receipt
         while True:
             try:
                 if commit is None:
@@ -60,6 +62,43 @@ class CheckedWrite(msgspec.Struct):
             for stream, projector in self._projectors.items():
                 self._loaded[stream] = yield from projector.catch_up()
 
+    def _commit_without_reading(self) -> Steps[Receipt | None]:
+        """Save a round trip if the cached states are the expected ones. Return `None` if the streams must be read.
+
+        The operations may turn out to be repeats or conflicts, which `validate` and `authorize` must not see.
+        """
+        states = {stream: state for stream in self._projectors if (state := self._expected_state(stream))}
+        if self.hooks.has_checks or self.replica or states.keys() != {*self.epochs, *self.expected}:
+            return None
+        unchanged = {STREAMS + stream.encode(): state.position for stream, state in states.items()}
+
+        def decide(*_: object) -> Write:
+            new_states = dict(states)
+            self._run_hooks(new_states, records_after=0)
+            return Write(self.guards | unchanged, self.operations, answer=new_states)
+
+        try:
+            reply = yield Decision(partial(as_hook, decide))
+        except InvalidOperationError:  # The reducer may have seen a state that is out of date.
+            return None
+        if isinstance(reply, Receipt):
+            return self._finish(reply)
+        if not reply.failed(self.guards):
+            self._check_expected({stream: sequence_of(reply.rows[STREAMS + stream.encode()]) for stream in states})
+        return None
+
+    def _expected_state(self, stream: str) -> State | None:
+        """Return the cached state of a stream, if it has the expected sequence and no snapshot will be due."""
+        state, epoch = self.hooks.states.get(stream), self.epochs[stream]
+        if state is None or epoch.is_state_erased or state.sequence + len(self.operations) >= state.snapshot_due:
+            return None
+        return state if (state.epoch, state.sequence) == (epoch.number, self.expected.get(stream)) else None
+
+    def _check_expected(self, sequences: dict[str, int]) -> None:
+        for stream, expected in self.expected.items():
+            if sequences[stream] != expected:
+                raise SequenceConflictError(stream, sequences[stream], expected)
+
     def _request_with(self, extra: Write | None) -> Decision:
         return Decision(partial(as_hook, self._decide, extra))
 
@@ -68,9 +107,7 @@ class CheckedWrite(msgspec.Struct):
         sequences = self._read_sequences(reader)
         if sequences is None:
             return extended(Write(self.guards), extra)  # Positions are provisional here, but final in the conflict.
-        for stream, expected in self.expected.items():
-            if sequences[stream] != expected:
-                raise SequenceConflictError(stream, sequences[stream], expected)
+        self._check_expected(sequences)
         states: dict[str, State] = {}
         for stream in self._projectors:
             states[stream] = self._current_state(reader, cache, stream, sequences[stream])

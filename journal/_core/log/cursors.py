@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Final
 
 from journal import _store
 from journal._codec.keys import check_name
-from journal._core.log.streams import check_cursor
-from journal._core.requests import Context, Steps
+from journal._core.log.streams import check_cursor, check_not_compacted, cursor_reads
+from journal._core.requests import Context, Read, Steps
 from journal._core.validation import check_int, check_optional_stream
 from journal._format.records import CursorRow
 from journal._support.sizes import STREAM_BYTES_MAX
+from journal.errors import CorruptRecordError
 from journal.values import Cursor, SavedCursor
 
 HANDLER_PREFIX: Final = "handler:"
@@ -22,13 +24,32 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
     key = cursor_key(name)
     row = CursorRow(check_int(cursor, "cursor"), check_optional_stream(stream), ctx.now())
 
-    def decide(reader: _store.Reader, _: object) -> _store.Write:
+    def check(reader: _store.Reader) -> _store.Row | None:
+        reader = _store.read_ahead(reader, *cursor_reads(row.stream), lambda each: each.get([key]))
         check_cursor(reader, row.stream, row.cursor)
-        # An existing cursor may have to advance before a full journal can be compacted.
-        space_class = _store.SpaceClass.CLEANUP if reader.get([key])[0] else _store.SpaceClass.NEW_WORK
-        return _store.Write(rows=[(key, _store.encode(row))], space_class=space_class)
+        return reader.get([key])[0]
 
-    yield _store.Decision(decide)
+    def decide(reader: _store.Reader, _: object) -> _store.Write:
+        check_not_compacted(reader, row.stream, row.cursor)
+        # An existing cursor may have to advance before a full journal can be compacted.
+        space_class = _store.SpaceClass.CLEANUP if stored else _store.SpaceClass.NEW_WORK
+        return _store.Write(rows=[(key, _store.encode(row))], space_class=space_class, restored_at=restored_at)
+
+    result = None
+    while not isinstance(result, _store.Receipt):  # A conflict means a failover, which may have lost the position.
+        restored_at = ctx.store.restored_at
+        stored = yield Read(check)
+        if stored and ctx.store.owner and _is_unchanged(stored, row):  # A read-only handle goes on, and is refused.
+            return
+        result = yield _store.Decision(decide)
+
+
+def _is_unchanged(stored: _store.Row, new: CursorRow) -> bool:
+    """Return whether saving would change only the time. It would also clear a consumer's ownership and failure."""
+    with contextlib.suppress(CorruptRecordError):
+        old = _store.decode_row(stored, CursorRow)
+        return old == CursorRow(new.cursor, new.stream, old.at)
+    return False
 
 
 def read_cursor(reader: _store.Reader, name: str) -> Cursor:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from operator import attrgetter
+from operator import attrgetter, methodcaller
 from typing import Final
 
 from journal import _store
@@ -158,10 +158,10 @@ class Scan:
 
     def pages(self, schema: Schema, limit: int) -> Iterator[list[Committed]]:
         """Yield up to `limit` decoded operations, in pages."""
-        schema = schema.for_stream(self._skip_earlier_epochs())
+        schema = schema.for_stream(self._skip_earlier_epochs(limit))
         while limit and not self.is_done:
             after, operations = self._after, self._read_page(limit)
-            # Epochs are read after the page, so they account for every payload that the page lacks.
+            # Epochs are never older than the page, so they account for every payload that the page lacks.
             found, failure = schema.decode_page(operations), None
             if not found or len(found) > limit or not self._sees_all(found):
                 wanted = islice(self._visible(operations, after), min(limit, len(operations)))
@@ -174,7 +174,7 @@ class Scan:
 
     def first(self, pages_max: float = math.inf) -> Committed | None:
         """Return the envelope of the first operation, if there is one within `pages_max` pages."""
-        self._skip_earlier_epochs()
+        self._skip_earlier_epochs(1)
         found = None
         while found is None and not self.is_done and pages_max:
             pages_max -= 1
@@ -183,18 +183,29 @@ class Scan:
             self._has_skipped = True
         return found
 
-    def _skip_earlier_epochs(self) -> log_streams.Epoch:
+    def next_read(self, wanted: int) -> Callable[[_store.Reader], _store.OperationPage]:
+        """Return the read of the next operations. After skipping one, it is a whole page, as many more may follow."""
+        size = _store.PAGE_RECORDS if self._has_skipped or self.last_private else min(wanted, _store.PAGE_RECORDS)
+        return methodcaller("read_operations", self._stream, self._after, size)
+
+    def _read_ahead(self, wanted: int) -> None:
+        """Fetch the next page of a named stream in one snapshot with the stream's epoch."""
+        if self._stream is not None:
+            read_epoch = partial(log_streams.read_epoch, stream=self._stream)
+            self._reader = _store.read_ahead(self._reader, self.next_read(wanted), read_epoch)
+
+    def _skip_earlier_epochs(self, wanted: int) -> log_streams.Epoch:
         """Move to the current epoch of the named stream, and return it. A scan of all streams gets `FIRST_EPOCH`."""
         if self._stream is None:
             return log_streams.FIRST_EPOCH
+        self._read_ahead(wanted)
         current = log_streams.read_epoch(self._reader, self._stream)
         self._after = max(self._after, current.start)
         return current
 
     def _read_page(self, wanted: int) -> list[bytes]:
-        """Read the next operations. After skipping one, read a whole page, because many more may have to be skipped."""
-        size = _store.PAGE_RECORDS if self._has_skipped or self.last_private else min(wanted, _store.PAGE_RECORDS)
-        page = self._reader.read_operations(self._stream, self._after, size)
+        self._read_ahead(wanted)
+        page = self.next_read(wanted)(self._reader)
         self._after, self.is_done = page.through, page.is_last
         return page.operations
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 import msgspec
@@ -11,7 +11,7 @@ from journal._core.log.restores import check_not_lost
 from journal._core.validation import check_int
 from journal._format.records import EpochRecord, PrivateRecord, ResetRecord
 from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, floor_keys
-from journal._store import EPOCHS, STREAMS, Reader, Row, checked, prefix_end
+from journal._store import EPOCHS, STREAMS, Reader, Row, checked, prefix_end, read_ahead
 from journal.errors import CompactedCursorError, InvalidCursorError
 
 
@@ -102,6 +102,11 @@ def check_in_log(reader: Reader, cursor: int, head: int | None = None) -> int:
     return head
 
 
+def cursor_reads(stream: str | None) -> list[Callable[[Reader], object]]:
+    """Return the reads of `check_cursor`, for `read_ahead`."""
+    return [lambda reader: reader.head(), lambda reader: _highest_epoch(reader, stream, BY_LAST_DROPPED)]
+
+
 def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | None = None) -> None:
     """Raise unless reading can continue from a cursor.
 
@@ -109,6 +114,7 @@ def check_cursor(reader: Reader, stream: str | None, cursor: int, head: int | No
         InvalidCursorError: The cursor is outside the log, or a restore has lost it.
         CompactedCursorError: An operation after the cursor was compacted.
     """
+    reader = read_ahead(reader, *cursor_reads(stream))
     head = check_in_log(reader, cursor, head)
     check_not_lost(reader, cursor, head)
     check_not_compacted(reader, stream, cursor)

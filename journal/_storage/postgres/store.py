@@ -46,7 +46,7 @@ from journal.values import Finding
 _TABLES: Final = "FROM pg_class WHERE relnamespace = ':schema'::regnamespace AND relkind = 'r'"
 
 
-class PostgresStore(QueryReader, Store):
+class PostgresStore(QueryReader, BatchReader, Store):
     """Implements `Store` and `Maintenance`, which document the methods.
 
     Attributes:
@@ -110,11 +110,14 @@ class PostgresStore(QueryReader, Store):
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         return unpack(self._reads.read([query])[0])
 
+    def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
+        return _AheadReader(self._reads.read, {}).prefetch(functions)
+
     def commit(self, take: Callable[[], Sequence[Pending]], deadline: float) -> None:
         self._writer.commit(self, take(), deadline)
 
     def unconfirmed(self, basis: Basis) -> Reader:
-        return _UnconfirmedReader(partial(self._unconfirmed_reads.read, basis=basis), {})
+        return _AheadReader(partial(self._unconfirmed_reads.read, basis=basis), {})
 
     def owner_status(self, owner: int) -> OwnerStatus | None:
         return self.owner_statuses([owner])[owner]
@@ -220,7 +223,7 @@ class PostgresStore(QueryReader, Store):
 
 
 @dataclass
-class _UnconfirmedReader(QueryReader, BatchReader):
+class _AheadReader(QueryReader, BatchReader):
     """`send` returns the result of each query. Those in `known` are not sent again."""
 
     send: Callable[[list[bytes]], list[msgspec.Raw]]
@@ -231,4 +234,6 @@ class _UnconfirmedReader(QueryReader, BatchReader):
 
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
         queries = first_queries(functions)
-        return _UnconfirmedReader(self.send, dict(zip(queries, self.send(queries), strict=True)))
+        if self.known.keys() >= set(queries):
+            return self
+        return _AheadReader(self.send, dict(zip(queries, self.send(queries), strict=True)))

@@ -61,6 +61,21 @@ def test_orphaned_effect_stops_recovery(
     assert j.recover(intents=lambda _: container(renamed), on_orphaned="ignore") == 1
 
 
+@pytest.mark.parametrize("later_events", [0, 100])
+@pytest.mark.parametrize("link", ["position", "key"])
+def test_orphan_is_found_among_many_unfinished_effects(j: Journal, link: str, later_events: int) -> None:
+    op_id = "long" * 200
+    key = ("orders", 1, op_id, "charge") if link == "key" else "charge"
+    for other in [*"abcdefgh", key if link == "key" else "i"]:
+        leave_open(j, other)
+    cursor = j.append("orders", 8, op_id=op_id).position - 1
+    if link == "position":
+        j.recover(cursor, intents=lambda _: [Intent(key, Stub(Boom()))])
+    j.append_all("orders", [(str(number), number) for number in range(later_events)])
+
+    assert stop(j.recover(cursor, intents=lambda _: [])) == ("orphaned", key)
+
+
 def test_iterator_continues_after_its_unfinished_effect(j: Journal) -> None:
     plan = [Intent("charge", Stub(Boom()), Stub("id")), Intent("ship", Stub("id"))]
 

@@ -1,0 +1,161 @@
+"""Round trips, commits and received bytes of the event journal's calls on PostgreSQL."""
+
+import asyncio
+import contextlib
+import inspect
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+import journal
+from journal import Committed, Intent, Reducer
+from journal._runtime.handle import import_postgres
+
+Call = Callable[..., Any]
+
+
+@dataclass
+class Deposit:
+    amount: int
+
+
+COUNTER = Reducer(initial=lambda: 0, apply=lambda count, _: count + 1, type=int)
+
+
+def receipt(event: Committed) -> list[Intent]:
+    return [Intent(event.effect_key("receipt"), lambda: "sent")]
+
+
+@pytest.fixture
+def counts(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Count the traffic of all threads, except for heartbeats."""
+    counted: Counter[str] = Counter()
+    client, commit = import_postgres("client").Client, import_postgres("session").COMMIT
+    execute = client.execute
+
+    def count(self: Any, sql: str, *arguments: Any) -> Any:
+        reply = execute(self, sql, *arguments)
+        if threading.current_thread().name != "journal-heartbeat":
+            counted.update(trips=1, commits=int(sql is commit), received_bytes=len(reply or b""))
+        return reply
+
+    monkeypatch.setattr(client, "execute", count)
+    return counted
+
+
+@contextlib.contextmanager
+def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
+    """Yield a function that calls a method of a `Journal` or an `AsyncJournal`, and collects what `read` yields."""
+
+    async def complete(result: Any) -> Any:
+        return await result if inspect.isawaitable(result) else [item async for item in result]
+
+    def call(method: str, *arguments: Any, **keywords: Any) -> Any:
+        result = getattr(j, method)(*arguments, **keywords)
+        if is_async:
+            return runner.run(complete(result))
+        return list(result) if method == "read" else result
+
+    with asyncio.Runner() as runner:
+        j = runner.run(complete(journal.open_async(url, **options))) if is_async else journal.open(url, **options)
+        try:
+            yield call
+        finally:
+            call("close")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("operation, stream", [(Any, None), (Deposit, "account")])
+def test_round_trips_of_a_request(
+    postgres_url: str, counts: Counter[str], is_async: bool, operation: Any, stream: str | None
+) -> None:
+    with opened(postgres_url, is_async, operation=operation) as call:
+        cursor = call("append_all", "account", [(str(number), {"amount": 1}) for number in range(49)])[-1].position
+        counts.clear()
+
+        call("append", "account", {"amount": 1}, op_id="last")
+        cursor = call("recover", cursor, stream=stream, intents=receipt)
+        before_saving = counts["trips"]
+        call("save_cursor", "receipts", cursor, stream=stream)
+        assert counts["trips"] - before_saving <= 3
+        assert counts.pop("trips") <= 11
+
+        assert call("recover", cursor, stream=stream, intents=receipt) == cursor
+        assert counts.pop("trips") == 1
+
+        assert len(call("read", "account")) == 50
+        assert counts["trips"] == 2
+
+        counts.clear()
+        call("save_cursor", "receipts", cursor, stream=stream)
+        assert (counts["trips"], counts["commits"]) == (1, 0)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("operation", [Any, Deposit])
+def test_round_trips_to_load_and_append(
+    postgres_url: str, counts: Counter[str], is_async: bool, operation: Any
+) -> None:
+    with opened(postgres_url, is_async, operation=operation, state=COUNTER) as call:
+        call("append", "account", {"amount": 1}, op_id="1")
+        counts.clear()
+
+        call("append", "account", {"amount": 1}, op_id="2", expected=call("load", "account").sequence)
+
+        assert counts["trips"] == 2
+        assert call("load", "account").state == 2
+
+
+def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url: str) -> None:
+    withdrawals = Reducer(initial=lambda: 2, apply=lambda left, amount: range(left)[-amount], type=int)
+    with journal.open(postgres_url, state=withdrawals) as j, journal.open(postgres_url, state=withdrawals) as other:
+        j.append("account", 1, op_id="1")
+        other.append("account", 1, op_id="2")
+
+        for amount in (1, 5):  # The reducer rejects the second.
+            with pytest.raises(journal.SequenceConflictError):
+                j.append("account", amount, op_id="3", expected=1)
+        assert j.append("account", 1, op_id="2", expected=1).repeated
+
+        j.save_cursor("receipts", 1)
+        other.save_cursor("receipts", 2)
+        j.save_cursor("receipts", 1)
+        assert other.cursor("receipts") == 1
+
+        other.compact("account", through=2, past_cursors=["receipts"])
+        with pytest.raises(journal.errors.CompactedCursorError):
+            j.save_cursor("receipts", 1)
+
+
+def compact_streams(j: journal.Journal, names: list[str]) -> None:
+    for name in names:
+        j.compact(name, through=j.append(name, 1, op_id="1").position)
+
+
+def pass_effects(j: journal.Journal, names: list[str]) -> None:
+    cursor = j.head()
+    j.append_all("orders", [(name, 1) for name in names])
+    settled = j.recover(
+        cursor, intents=lambda event: [Intent(event.effect_key("mail"), lambda: 1 / 0)], on_unresolved="pass"
+    )
+    assert settled.stopped is None
+
+
+@pytest.mark.parametrize("add_history", [compact_streams, pass_effects])
+def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: Counter[str], add_history: Call) -> None:
+    received = []
+    with journal.open(postgres_url) as j:
+        for numbers in (range(20), range(20, 200)):
+            add_history(j, list(map(str, numbers)))
+            cursor = j.head()
+            counts.clear()
+            j.append("account", 1, op_id=str(cursor))
+            j.save_cursor("receipts", j.recover(cursor, intents=receipt))
+            received.append(counts["received_bytes"])
+            j.delete_cursor("receipts")
+
+    assert received[1] <= 1.4 * received[0]
