@@ -283,6 +283,21 @@ def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
     yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2.5)
 
 
+def _lone_job(url: str, *, has_limit: bool) -> int:
+    with _polls_held_still(), contextlib.closing(App(url, concurrency=1)) as app:
+        limit = app.limit("provider", concurrency=8)
+        call = app.effect(name="call", limit=limit if has_limit else None)(lambda number: number)
+        work: Any = app.handler(name="work")(lambda _: [call(1), call(2)])
+        work.submit(0, id="1")
+        return _statements(app.recover).total()
+
+
+def limit_with_room(new_url: NewUrl) -> Iterator[Count]:
+    """Run one job with two effects, with and without a limit."""
+    extra = _lone_job(new_url(), has_limit=True) - _lone_job(new_url(), has_limit=False)
+    yield Count("Extra round trips of a job for a limit with room", extra, 3)
+
+
 def payloads(new_url: NewUrl, jobs: int = 16, size: int = 1_000_000) -> Iterator[Count]:
     """Drain a backlog of large operations with four workers, each on its own connections."""
     url = new_url()
@@ -513,6 +528,7 @@ MEASURES = (
     wake_up,
     after_sleep,
     shared_limit,
+    limit_with_room,
     idle_worker,
     busy_workers,
     payloads,

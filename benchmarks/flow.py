@@ -15,7 +15,8 @@ from typing import Any
 from benchmarks import measure, servers
 from benchmarks.fleet import new_location
 from journal import App
-from journal._format.job_index import HOLDERS, LIMITS, SATURATED, TIMERS, WAITERS
+from journal._format.job_index import LIMITS, SATURATED, TIMERS, WAITERS
+from journal._format.tables import SLOTS
 from journal.admin import Admin
 from tests.support.postgres import Cluster, programs
 
@@ -139,7 +140,7 @@ def _idle(options: measure.Options, _: Places) -> None:
             time.sleep(0.1 if options.quick else 4)
             percent = 100 * (time.process_time() - cpu) / (time.perf_counter() - started)
         store: Any = app.journal._store  # noqa: SLF001 - index rows are not visible in the API
-        left = sum(map(store.count, (LIMITS, HOLDERS, SATURATED, TIMERS, WAITERS)))
+        left = sum(map(store.count, (LIMITS, SLOTS, SATURATED, TIMERS, WAITERS)))
     measure.print_table(
         f"An idle worker on LMDB with {schedules:,} schedules, after jobs with {values:,} `by` values.",
         ["Measure", "Result", "Target"],

@@ -45,6 +45,7 @@ from journal._format.tables import (
     PRUNED as PRUNED,
     REFUSED as REFUSED,
     REPLICAS as REPLICAS,
+    SLOTS as SLOTS,
     SNAPSHOTS as SNAPSHOTS,
     STEPS as STEPS,
     STREAMS as STREAMS,
@@ -159,6 +160,7 @@ class Write(msgspec.Struct, gc=False):
         basis: The states that the reads behind this write saw. If a crash or a failover has removed one of them from
             the log, the result is a `Conflict`.
         traces: If the operations come from the outbox, the `trace` of each entry by op_id. It is only logged.
+        companion: An independent write that the driver adds to the same commit. It may be left without a result.
     """
 
     guards: dict[bytes, int] = {}
@@ -171,6 +173,7 @@ class Write(msgspec.Struct, gc=False):
     restored_at: int | None = None
     basis: Basis | None = None
     traces: dict[str, str] | None = None
+    companion: Pending | None = None
 
 
 DecisionCache = dict[object, Any]

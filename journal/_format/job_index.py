@@ -34,8 +34,7 @@ LABELLED: Final = b"\x35"  # digest of a label + time + number + digest -> Label
 PAUSES: Final = b"\x36"  # kind + name -> PauseRecord, while paused or retired
 RETIRED: Final = b"\x37"  # handler -> PauseRecord, while retired
 SCHEDULES: Final = b"\x38"  # name -> ScheduleRecord
-LIMITS: Final = b"\x39"  # count -> LimitRecord, while the count is in use
-HOLDERS: Final = b"\x3a"  # owner + count -> LimitRecord, while that owner holds a slot
+LIMITS: Final = b"\x39"  # count -> LimitRecord, while the count has more to store than its slots
 SATURATED: Final = b"\x3b"  # count -> LimitRecord, while jobs wait for it
 ISOLATED: Final = b"\x3c"  # (the only row) -> JobRecord of the job that is running alone in its worker
 FAILING: Final = b"\x3e"  # job -> JobRecord, while it is unfinished and has an error
@@ -67,7 +66,6 @@ JOB_TABLES: Final = {
     RETIRED: "retired",
     SCHEDULES: "schedules",
     LIMITS: "limits",
-    HOLDERS: "holders",
     SATURATED: "saturated",
     ISOLATED: "isolated",
     FAILING: "failing",
@@ -406,8 +404,6 @@ def _pause_keys(pause: records.PauseRecord) -> Iterator[bytes]:
 def _limit_keys(limit: LimitRecord) -> Iterator[bytes]:
     if limit.holders or limit.has_waiters or limit.check_at is not None:
         yield LIMITS + limit.count
-    for owner, _ in limit.holders:
-        yield HOLDERS + pack_u64(owner) + limit.count
     if limit.has_waiters:
         yield SATURATED + limit.count
     if limit.check_at is not None:

@@ -652,7 +652,7 @@ class LimitRecord(Stored, frozen=True, tag=14):
         count: The result of `count_key`.
         concurrency: The bound of the last process that changed the count, or 0. So are `rate` and `period`.
         starts: `(time, number of starts)` pairs for the latest starts, oldest first.
-        holders: `(owner, permit numbers)` pairs for the calls or executions that hold a slot.
+        holders: `(owner, permit numbers)` pairs, written only by version 0.4. The migration makes a `SlotRow` of each.
         reservations: `(job_key, expiry)` pairs for the jobs that were woken to use the count.
         held_until: The end of a `RetryAfter`, or 0.
         has_waiters: Whether jobs may be waiting for the count.
@@ -849,6 +849,20 @@ class HandlerRow(Stored, frozen=True):
     stream: str
     start: int
     is_classified: bool = False
+
+
+class SlotRow(Stored, frozen=True):
+    """The holder of one slot of a count.
+
+    Attributes:
+        permit: Distinguishes the calls and executions of an owner.
+        concurrency: The bound that the owner has declared, for reports.
+    """
+
+    count: bytes
+    owner: int
+    permit: int
+    concurrency: int
 
 
 class EffectRow(Stored, frozen=True):

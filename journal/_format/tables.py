@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key
+from journal._format.job_index import JOB_TABLES, TOMBSTONES, app_keys, name_key, split_count_key
 from journal._format.packing import TIME_MAX, digest, encode, pack_u64
 from journal._format.records import (
     ACCEPTED,
@@ -43,6 +43,7 @@ HANDLERS: Final = b"\x06"  # name -> HandlerRow
 WORKERS: Final = b"\x07"  # random ID -> WorkerRow
 EFFECT_NAMES: Final = b"\x08"  # name of an effect that an app has declared -> EffectRow
 WATCHED: Final = b"\x09"  # job -> nothing of interest, while another job may be waiting for it, or it has messages
+SLOTS: Final = b"\x0c"  # limit + digest of a count + number -> SlotRow, while a call or an execution holds it
 OUTBOX: Final = b"\x10"  # ID -> OutboxRow, inserted by the application's transaction
 REFUSED: Final = b"\x11"  # ID -> OutboxRow that could not be appended
 
@@ -75,6 +76,7 @@ DATA_TABLES: Final = {
     WORKERS: "workers",
     EFFECT_NAMES: "effect_names",
     WATCHED: "watched",
+    SLOTS: "slots",
     OUTBOX: "outbox",
     REFUSED: "refused",
 }
@@ -202,6 +204,11 @@ def identity_key(stream: str, epoch: int, op_id: str) -> bytes:
 def replica_key(stream: str, replica: str) -> bytes:
     """Return the key of a replica's binding in `REPLICAS`."""
     return REPLICAS + shorten(name_key(stream) + replica.encode())
+
+
+def slots_prefix(count: bytes) -> bytes:
+    """Return the prefix of a count's rows in `SLOTS`."""
+    return SLOTS + name_key(split_count_key(count)[0]) + digest(count)
 
 
 def shorten(name: bytes) -> bytes:

@@ -44,7 +44,9 @@ class SyncDriver(Driver):
                     kind = type(request)
                     if kind is Write or kind is Decision:
                         handle.check(is_write=True)
-                        handle.group.commit([write := Pending(request)])
+                        write = Pending(request)
+                        companion = request.companion if kind is Write else None
+                        handle.group.commit([write, companion] if companion else [write])
                         answer, write.result = write.result, None
                         # Logging may be slow. Log an outcome later, so that a failure first halts other operations.
                         # Log an intent now, so that the generator checks its deadline after the delay.

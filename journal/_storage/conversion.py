@@ -11,8 +11,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal._format.job_index import EXPIRY
-from journal._format.records import CompactionRecord, CursorRow, HandlerRow
+from journal._format.job_index import EXPIRY, LIMITS
+from journal._format.records import CompactionRecord, CursorRow, HandlerRow, SlotRow
+from journal._format.tables import slots_prefix
 from journal._store import (
     CURSORS,
     EPOCHS,
@@ -23,12 +24,14 @@ from journal._store import (
     Write,
     decode_row,
     encode,
+    pack_u64,
     prefix_end,
     scan_all,
 )
 
 _EMPTIED_TABLES: Final = (
     WORKERS,  # No worker of the old version can claim a job again.
+    b"\x3a",  # the counts in which each owner holds slots
     EXPIRY + b"n",  # the nested calls of each effect or step
     EXPIRY + b"o",  # the callers of each nested call
 )
@@ -43,7 +46,19 @@ def convert(reader: Reader) -> Write:
     compactions = [
         (row.position, row.record) for row in scan_all(reader, EPOCHS) if type(row.record) is CompactionRecord
     ]
-    return Write(rows=[*deletions, *_keep_streams_public(reader)], rewrites=compactions)
+    return Write(rows=[*deletions, *_number_slots(reader), *_keep_streams_public(reader)], rewrites=compactions)
+
+
+def _number_slots(reader: Reader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a row for each slot that the record of a count lists."""
+    for limit in (row.record for row in scan_all(reader, LIMITS) if row.problem is None):
+        slots = [
+            SlotRow(limit.count, owner, permit, limit.concurrency)
+            for owner, permits in limit.holders
+            for permit in permits
+        ]
+        for number, slot in enumerate(slots):
+            yield slots_prefix(limit.count) + pack_u64(number), encode(slot)
 
 
 def _keep_streams_public(reader: Reader) -> Iterator[tuple[bytes, bytes]]:

@@ -23,7 +23,7 @@ if the job has changed since it was read. `journal._format.job_index` derives th
     EVENTS, PUBLISHED                   the values that were delivered to each job, and those that it has published
     SUBMISSIONS, CHILDREN               the delays and parents of operations, and each job's children
     LABELS, LABELLED                    each job's labels, and each label's jobs
-    LIMITS, HOLDERS, SATURATED          the counts of limits: by name, by the owners of their slots, and with waiters
+    LIMITS, SATURATED                   the counts of limits: by name, and with waiters
     PAUSES, RETIRED, SCHEDULES          the state of handlers and effects
     EXPIRY                              direct calls and tombstones by time, and what is left of deleted jobs
 

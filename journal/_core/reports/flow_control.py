@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable
 from datetime import tzinfo
 from typing import Any, Final
 
-from journal._core.jobs.limits.limits import LimitState, is_shared
+from journal._core.jobs.limits.limits import LimitState, is_shared, read_slots
 from journal._core.jobs.model.declarations import Bounds, ScheduleSpec
 from journal._core.jobs.model.reading import first_rows, get_all
 from journal._core.jobs.queue import schedules
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, SATURATED
-from journal._format.records import WorkerRow
-from journal._store import PAGE_RECORDS, STREAMS, Reader, prefix_end
+from journal._format.records import SlotRow, WorkerRow
+from journal._store import PAGE_RECORDS, STREAMS, Reader, Row, prefix_end
 from journal.values.admin import LimitStatus, ScheduleStatus
 
 FindZone = Callable[[str], tzinfo | None]
@@ -28,24 +29,42 @@ _LINES_MAX: Final = 16
 def limit_statuses(store: Any, workers: Iterable[WorkerRow], now: int) -> list[LimitStatus]:
     """Return the limits that are in use or that workers declare, ordered by name."""
     declared = {name: Bounds(*bounds) for worker in workers for name, *bounds in worker.limits}
+    slots: dict[str, dict[bytes, SlotRow]] = defaultdict(dict)
+    for key, slot in read_slots(store).items():
+        slots[keys.split_count_key(slot.count)[0]][key] = slot
     found, start = [], b""
     while rows := first_rows(store, LIMITS, PAGE_RECORDS, start):
         name, value = keys.split_count_key(rows[0].record.count)
         prefix = keys.count_key(name)
-        bounds = declared.pop(name, None)
+        bounds, held = declared.pop(name, None), slots.pop(name, {})
         if not name:  # The calls that a `RetryAfter` holds are listed under their function.
             name = keys.split_count_key(value)[0]
             prefix += keys.count_key(name)
-        counts = [LimitState(row.record.count, row, bounds, now) for row in rows if row.key.startswith(LIMITS + prefix)]
-        found.append(_limit_status(store, name, counts, prefix))
+        own = [row for row in rows if row.key.startswith(LIMITS + prefix)]
+        found.append(_limit_status(store, name, own, held, bounds=bounds, prefix=prefix, now=now))
         start = prefix_end(LIMITS + prefix)
-    found += [LimitStatus(name, bounds.concurrency or None, _rate(bounds)) for name, bounds in declared.items()]
+    for name in {*declared, *slots}:
+        bounds = declared.get(name) or Bounds(max(slot.concurrency for slot in slots[name].values()))
+        found.append(_limit_status(store, name, [], slots[name], bounds=bounds, prefix=keys.count_key(name), now=now))
     return sorted(found, key=lambda limit: limit.name)
 
 
-def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes) -> LimitStatus:
-    """Sum up the first counts of a limit. `prefix` selects all of them."""
-    if len(counts) < PAGE_RECORDS:
+def _limit_status(
+    store: Any,
+    name: str,
+    rows: list[Row[Any]],
+    slots: dict[bytes, SlotRow],
+    *,
+    bounds: Bounds | None,
+    prefix: bytes,
+    now: int,
+) -> LimitStatus:
+    """Sum up the slots of a limit and its first `rows` in `LIMITS`. `prefix` selects all of its counts."""
+    shared = {key: slot for key, slot in slots.items() if is_shared(slot.count)}
+    by_count: dict[bytes, Row[Any] | None] = {row.record.count: row for row in rows}
+    by_count.setdefault(prefix, None)
+    counts = [LimitState(key, row, shared if is_shared(key) else {}, bounds, now) for key, row in by_count.items()]
+    if len(rows) < PAGE_RECORDS:
         lines = [count.key for count in counts if count.has_waiters]
         total = len(lines)
     else:
@@ -59,7 +78,7 @@ def _limit_status(store: Any, name: str, counts: list[LimitState], prefix: bytes
         name=name,
         concurrency=counts[0].bounds.concurrency or None,
         rate=_rate(counts[0].bounds),
-        running=sum(len(permits) for count in counts for permits in count.holders.values()),
+        running=len(slots),
         waiting=waiting,
         held_until=held_until or None,
         is_saturated=bool(waiting) or is_full,

@@ -19,7 +19,7 @@ import msgspec
 from journal._storage.postgres.format import unpack
 from journal._storage.postgres.reader import HEAD_QUERY, QueryReader
 from journal._storage.postgres.session import ServerSession
-from journal._store import Decision, KeyRange, Pending, Reader
+from journal._store import BatchReader, Decision, KeyRange, Pending, Reader
 
 DECISIONS_MAX: Final = 64
 """The decisions whose queries are sent together. Each can add a page to the reply."""
@@ -32,7 +32,7 @@ class DependencyError(BaseException):
     """Ends a decision that reads a key which an unsent write changes."""
 
 
-class DecisionReader(QueryReader):
+class DecisionReader(QueryReader, BatchReader):
     """The reader of one decision. `changed` has the sorted keys that the earlier writes of its batch change.
 
     Attributes:
@@ -57,7 +57,15 @@ class DecisionReader(QueryReader):
     def send(self, queries: Iterable[bytes]) -> None:
         """Run those of some queries that have no result yet, in one round trip."""
         if new := [query for query in dict.fromkeys(queries) if query not in self._results]:
+            if self._unsent is not None:
+                self._unsent += new
+                raise UnknownResultError
             self._results.update(zip(new, self._session.read_unconfirmed(new), strict=True))
+
+    def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
+        """See `BatchReader`."""
+        self.send(first_queries(functions))
+        return self
 
     def fetch(self, query: bytes, ranges: Iterable[KeyRange]) -> Any:
         """Run a query, unless its result is known. Raise `DependencyError` if `ranges` contain a changed key."""
@@ -68,9 +76,6 @@ class DecisionReader(QueryReader):
         if query is HEAD_QUERY:
             return unpack(self._session.read_unconfirmed([query])[0])
         if query not in self._results:
-            if self._unsent is not None:
-                self._unsent.append(query)
-                raise UnknownResultError
             self.send([query])
         self.reads[query] = sha256(self._results[query]).digest()
         return unpack(self._results[query])

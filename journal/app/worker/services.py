@@ -41,7 +41,7 @@ _RETENTION_SECONDS: Final = 60
 _POLLED: Final = {store.OUTBOX: store.prefix_end(store.OUTBOX)}
 """The start and the end of each range of keys that is probed at every poll."""
 _SWEPT: Final = {
-    **{table: store.prefix_end(table) for table in (store.PENDING_OUTCOMES, keys.HOLDERS, keys.LOOKUPS)},
+    **{table: store.prefix_end(table) for table in (store.PENDING_OUTCOMES, store.SLOTS, keys.LOOKUPS)},
     topics.POLLED_TOPICS: store.prefix_end(keys.WAITERS),
 }
 """Those that are probed only once per sweep. On PostgreSQL, a probe has to step over their many deleted rows."""
@@ -115,7 +115,7 @@ class Services:
             Service("review of schedules", SWEEP_SECONDS, self.review_schedules),
             Service("schedules", 0, self.add_ticks),
             Service("rescue", SWEEP_SECONDS, self.rescue),
-            Service("slots of dead owners", SWEEP_SECONDS, self.free_slots, keys.HOLDERS),
+            Service("slots of dead owners", SWEEP_SECONDS, self.free_slots, store.SLOTS),
             Service("late outcomes", SWEEP_SECONDS, self.apply_late_outcomes, store.PENDING_OUTCOMES),
             Service("polled topics", SWEEP_SECONDS, self.poll_topics, topics.POLLED_TOPICS),
             Service("changed limits", SWEEP_SECONDS, self.review_limits),

@@ -511,6 +511,42 @@ def test_slot_of_a_dead_process_is_freed(cluster: Site) -> None:
     wait_until(lambda: hung.count == 1)
 
 
+def sender(app: App, concurrency: int, body: Any) -> Any:
+    """Declare an effect for direct calls under a limit."""
+    limit = app.limit("provider", concurrency=concurrency)
+    return app.effect(name="send", once_per=lambda order: order, limit=limit)(lambda order: body())
+
+
+def test_lowered_limit_counts_the_calls_of_the_old_deployment(cluster: Site) -> None:
+    running = BlockingStub()
+    send_old = sender(cluster.deploy(), 1_000_000, running)
+    send_new = sender(cluster.start(wait_timeout=0), 1, lambda: "sent")
+    old = BackgroundCall(lambda: send_old(1))
+    running.wait_until_entered()
+    with pytest.raises(LimitExceededError):
+        send_new(2)
+    running.open()
+    old.result()
+    assert send_new(2) == "sent"
+
+
+def test_process_that_was_given_up_does_not_free_the_slot_of_its_successor(cluster: Site) -> None:
+    first, second = BlockingStub(), BlockingStub()
+    old, new = cluster.deploy(), cluster.start()
+    send_old, send_new = sender(old, 1, first), sender(new, 1, second)
+    late = BackgroundCall(lambda: send_old(1))
+    first.wait_until_entered()
+    new.journal._store.retire_owner(old.journal._store.owner)
+    successor = BackgroundCall(lambda: send_new(2))
+    second.wait_until_entered()
+    first.open()
+    late.result()
+    (limit,) = Admin(new.journal).status().limits
+    second.open()
+    successor.result()
+    assert (limit.running, limit.concurrency, limit.is_saturated) == (1, 1, True)
+
+
 def test_slot_is_freed_again_if_a_failover_has_lost_its_release(cluster: Site) -> None:
     app, url, running = cluster.deploy(wait_timeout=0), str(cluster.location), BlockingStub()
 

@@ -487,6 +487,29 @@ def test_job_that_runs_alone_does_not_stop_other_workers(site: Site, app: App) -
             job.result(TIMEOUT_SECONDS)
 
 
+def test_outcome_is_recorded_although_the_release_in_its_commit_fails(
+    site: Site, app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit = app.journal._store.commit
+
+    def refuse_the_release(take: Any, deadline: float) -> None:
+        outcome, release = take()
+        release.result = JournalBusyError("journal", 1)
+        commit(lambda: [outcome], deadline)
+
+    @app.effect(limit=app.limit("one", concurrency=1))
+    def send(order: int) -> int:
+        if order == 1:
+            commits = Stub(refuse_the_release, JournalBusyError("journal", 1), commit)
+            monkeypatch.setattr(app.journal._store, "commit", commits)
+        site.done.append(order)
+        return order
+
+    jobs = app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
+    site.run()
+    assert [job.result(0) for job in jobs] == site.done == [1, 2]
+
+
 @pytest.mark.parametrize("error", [JournalBusyError("journal", 1), Crash()])
 def test_slot_that_could_not_be_released_is_freed_later(
     site: Site, app: App, monkeypatch: pytest.MonkeyPatch, error: Any
@@ -498,7 +521,7 @@ def test_slot_that_could_not_be_released_is_freed_later(
             monkeypatch.setattr(store, "commit", Stub(store.commit, error, store.commit))
         site.done.append(order)
 
-    send = app.effect(name="send", limit=app.limit("one", concurrency=1))(break_the_release)
+    send = app.step(name="send", limit=app.limit("one", concurrency=1))(break_the_release)
     app.handler(name="work")(lambda order: send(order)).submit_all([("1", 1), ("2", 2)])
     with contextlib.suppress(Crash):
         site.recover()

@@ -76,7 +76,7 @@ def _judge_by_first_owner(real: Any, source: Any, owners: Any) -> Any:
 
 def _without_limits(real: Any, permit: Permit) -> Any:
     """Let an effect with limits start under the plain guards of one that has none."""
-    return real(permit) or {keys.pause_key("effect", permit.spec.name): 0}
+    return (yield from real(permit)) or Write({keys.pause_key("effect", permit.spec.name): 0})
 
 
 def _skip_stop(real: Any, consumer: EffectConsumer) -> Any:
@@ -165,7 +165,9 @@ JOB_BUGS: Final = {
     "path is not checked": Bug(
         Replay, "find_missing", _find_nothing, "second path", {"deploys": True, "reorders": True, "calls": 7}
     ),
-    "intent is not guarded by its limits": Bug(Permit, "guards", _without_limits, "exceeded|not counted", _LIMITED),
+    "intent is not guarded by its limits": Bug(
+        Permit, "guessed_write", _without_limits, "exceeded|not counted", _LIMITED
+    ),
     "limit has no bound": Bug(LimitState, "room", lambda *_: 1, "exceeded", _LIMITED),
     "freed slot wakes no job": Bug(LimitStates, "wake_waiters", _do_nothing, "neglect|stranded|tick", _LIMITED),
     "dead owner keeps its slots": Bug(

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import journal
 from journal._codec.keys import decode_key
+from journal._core.jobs.limits.limits import read_slots
 from journal._format.job_index import split_count_key
 from journal._format.records import (
     INTENT,
@@ -264,8 +265,8 @@ class Flow:
 
     def check_end(self) -> None:
         """Check that no live process has kept a slot, now that all jobs have finished."""
-        for limit in {row.record.count: row.record for row in self.sim.audit.rows(LimitRecord)}.values():
-            self.sim.check(not limit.holders, "slot was not freed", limit)
+        slots = read_slots(self.sim.store)
+        self.sim.check(not slots, "slot was not freed", slots)
 
 
 def _holds_slots(process: Process) -> bool:

@@ -8,7 +8,7 @@ import pytest
 
 from journal import App
 from journal._codec.keys import encode_key
-from journal._core.jobs.limits.limits import LimitStates
+from journal._core.jobs.limits.limits import LimitStates, read_slots
 from journal._core.jobs.model.states import appended, combine
 from journal._core.requests import Suspended
 from journal._format.job_index import LIMITS, count_key
@@ -48,8 +48,7 @@ class Taker:
         return [type(result) for result in commit(self.journal, *requests)]
 
     def held(self) -> list[int]:
-        (row,) = self.journal._store.get([LIMITS + COUNT])
-        return sorted(row.record.holders[0][1]) if row else []
+        return sorted(slot.permit for slot in read_slots(self.journal._store).values())
 
 
 @pytest.fixture

@@ -1,7 +1,8 @@
 """Concurrency and rate limits that hold across processes.
 
-A *count* is the state of a limit, or of one `by` value of a limit. It is one `LimitRecord`, which every change supersedes
-in a `Decision`. The commit that starts a call or an execution also *takes* all of its counts.
+A *count* is the state of a limit, or of one `by` value of a limit. Each slot in use is a numbered row in `SLOTS`. The rest
+is one `LimitRecord`, which every `Decision` that changes the count supersedes. The commit that starts a call or an
+execution also *takes* all of its counts. While a count has only slots, effects need no decision; see `guesses`.
 
 A job that finds a count full waits in line for it. When there is room, the first jobs in line are woken, each with a
 *reservation* that keeps newer calls from taking its place. A job that needs several counts waits for one at a time, in a
@@ -18,19 +19,23 @@ woken, so it makes its own reservation once no job is before it.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
 
+from journal import _store as store
 from journal._core.jobs.model.declarations import CLOCK_STEP_NS, AppContext, Bounds, LimitUse
-from journal._core.jobs.model.reading import dead_among, first_rows, get_all, read_listed_workers
+from journal._core.jobs.model.reading import all_rows, dead_among, first_rows, get_all, read_listed_workers
 from journal._core.jobs.model.states import change, combine
 from journal._core.requests import Context, Read, Steps
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS, Topic
-from journal._format.records import FINISHED, JobRecord, LimitRecord
+from journal._format.records import FINISHED, JobRecord, LimitRecord, SlotRow
+from journal._format.tables import SLOTS, slots_prefix
 from journal._store import PAGE_RECORDS, Decision, LastPage, Merge, Reader, Row, SpaceClass, Store, Write, index_keys
 
 _RESERVATION_NS: Final = 5_000_000_000
@@ -61,6 +66,11 @@ def is_shared(count: bytes) -> bool:
     return not keys.split_count_key(count)[1]
 
 
+def read_slots(reader: Reader, prefix: bytes = SLOTS) -> dict[bytes, SlotRow]:
+    """Read the slots that are in use, by the keys of their rows."""
+    return {row.key: store.decode_row(row, SlotRow) for row in all_rows(reader, prefix)}
+
+
 class LimitState:
     """A working copy of one count at the time `now`.
 
@@ -69,13 +79,16 @@ class LimitState:
             move again with each read, until the count is written.
     """
 
-    def __init__(self, key: bytes, row: Row[LimitRecord] | None, bounds: Bounds | None, now: int) -> None:
+    def __init__(
+        self, key: bytes, row: Row[LimitRecord] | None, slots: dict[bytes, SlotRow], bounds: Bounds | None, now: int
+    ) -> None:
         self.key = key
         self._row = row
         self._now = now
         record = row.record if row else LimitRecord(key)
         self.bounds = bounds or Bounds(record.concurrency, record.rate, record.period)
-        self.holders = {owner: list(permits) for owner, permits in record.holders}
+        self.slots = slots
+        self._slot_changes: dict[bytes, bytes | None] = {}
         self.clock_error = 0
         if record.at > now + CLOCK_STEP_NS:
             self.clock_error = record.at - now
@@ -98,7 +111,7 @@ class LimitState:
         """Return how many more calls the concurrency allows."""
         if not self.bounds.concurrency:
             return math.inf
-        return self.bounds.concurrency - sum(map(len, self.holders.values()))
+        return self.bounds.concurrency - len(self.slots)
 
     def _free_starts(self) -> float:
         if not self.bounds.rate:
@@ -123,7 +136,11 @@ class LimitState:
         """Hold a slot if the limit has a concurrency, and count a start if this is one."""
         self.reservations.pop(job, None)
         if self.bounds.concurrency:
-            self.holders.setdefault(owner, []).append(permit)
+            prefix = slots_prefix(self.key)
+            candidates = (prefix + store.pack_u64(number) for number in itertools.count())
+            key = next(key for key in candidates if key not in self.slots)
+            self.slots[key] = SlotRow(self.key, owner, permit, self.bounds.concurrency)
+            self._slot_changes[key] = store.encode(self.slots[key])
         if is_start:
             self.add_start()
 
@@ -159,9 +176,9 @@ class LimitState:
 
     def release(self, owner: int, permit: int) -> None:
         """Free a slot, if it is still held."""
-        permits = [other for other in self.holders.pop(owner, ()) if other != permit]
-        if permits:
-            self.holders[owner] = permits
+        for key in [key for key, slot in self.slots.items() if slot.permit == permit and slot.owner == owner]:
+            del self.slots[key]
+            self._slot_changes[key] = None
 
     def reserve(self, job: bytes) -> None:
         """Keep room for a job."""
@@ -177,20 +194,20 @@ class LimitState:
             rate=self.bounds.rate,
             period=self.bounds.period,
             starts=tuple(self._starts) if self._recent_starts() else (),
-            holders=tuple((owner, tuple(permits)) for owner, permits in sorted(self.holders.items())),
             reservations=tuple(self.reservations.items()),
             held_until=self.held_until,
             has_waiters=has_waiters,
             common_counts=tuple(sorted(self.common_counts)) if has_waiters else (),
             check_at=self.wake_at() if has_waiters else self._expires_at(),
         )
+        rows = list(self._slot_changes.items())  # They get a record too, by which workers notice the change.
         if self._row is None:
-            return Write(records=[replace(new, at=self._now)]) if index_keys(new) else None
+            return Write(records=[replace(new, at=self._now)], rows=rows) if rows or index_keys(new) else None
         old = self._row.record
-        if replace(new, at=old.at, previous=old.previous) == old:
+        if not rows and replace(new, at=old.at, previous=old.previous) == old:
             return None
         stored = replace(new, at=self._now, previous=self._row.position)
-        return Write(records=[stored], rows=[(key, None) for key in index_keys(old)])
+        return Write(records=[stored], rows=[*rows, *((key, None) for key in index_keys(old))])
 
     def wake_at(self) -> int | None:
         """Return when a worker should wake the jobs in line, or `None` if a call has to end first."""
@@ -219,6 +236,7 @@ class LimitStates:
             self._served.update(*app.running_workers.copy().values())
             self._dead_workers = app.dead_workers
         self._counts: dict[bytes, LimitState] = {}
+        self.rows: dict[bytes, Row[Any] | None] = {}
         self._jobs: dict[bytes, Write] = {}
         self._released: dict[bytes, LimitState] = {}
         self._is_merged = False
@@ -234,18 +252,18 @@ class LimitStates:
         merge.state = counts
         return counts
 
-    def load(self, wanted: Iterable[bytes]) -> list[LimitState]:
-        """Return some counts. Those that were not used before are read together."""
+    def load(self, wanted: Iterable[bytes], *other_keys: bytes) -> list[LimitState]:
+        """Return some counts. Those that were not used before are read together, and `other_keys` go into `rows`."""
         wanted = list(wanted)
-        self.add(get_all(self._reader, [LIMITS + key for key in wanted if key not in self._counts]))
+        new = [key for key in dict.fromkeys(wanted) if key not in self._counts]
+        if unread := [key for key in (*other_keys, *(LIMITS + key for key in new)) if key not in self.rows]:
+            scans = [partial(read_slots, prefix=slots_prefix(key)) for key in new]
+            rows, *found = store.read_together(self._reader, partial(get_all, wanted=unread), *scans)
+            self.rows |= rows
+            for key, slots in zip(new, found, strict=True):
+                bounds = self._declared.get(keys.split_count_key(key)[0])
+                self._counts[key] = LimitState(key, rows[LIMITS + key], slots, bounds, self.now)
         return [self._counts[key] for key in wanted]
-
-    def add(self, rows: Mapping[bytes, Row[LimitRecord] | None]) -> None:
-        """Use rows of `LIMITS` that the decision has read itself."""
-        for row_key, row in rows.items():
-            key = row_key[1:]
-            bounds = self._declared.get(keys.split_count_key(key)[0])
-            self._counts.setdefault(key, LimitState(key, row, bounds, self.now))
 
     def find_blocker(self, wanted: Iterable[bytes], job: bytes, rank: bytes) -> LimitState | None:
         """Return the first count that has no room for a job, or that has a waiter before its `limit_rank`."""

@@ -7,21 +7,23 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from journal._core.jobs.limits.guesses import Guess
 from journal._core.jobs.limits.limits import (
     LimitStates,
     changing_counts,
     counts_for,
     is_shared,
+    read_slots,
 )
 from journal._core.jobs.model.declarations import AppContext, Bounds, CallSpec
-from journal._core.jobs.model.reading import all_rows, dead_among, first_rows, get_all
+from journal._core.jobs.model.reading import dead_among
 from journal._core.jobs.model.states import appended, combine
 from journal._core.requests import Read, Steps, Suspended
 from journal._core.validation import nanoseconds
 from journal._format import job_index as keys
 from journal._format.job_index import LIMITS
-from journal._format.records import JobRecord
-from journal._store import PAGE_RECORDS, Decision, Reader, Row, SpaceClass, Write, pack_u64, prefix_end
+from journal._format.records import JobRecord, SlotRow
+from journal._store import PAGE_RECORDS, Decision, Reader, Receipt, Row, SpaceClass, Write, pack_u64
 from journal.errors import JournalError, RetryAfter
 
 T = TypeVar("T")
@@ -55,6 +57,7 @@ class Permit:
     Attributes:
         since: When the call first asked for its counts, which is its place in line.
         was_delayed: Whether the call has been refused before.
+        guess: The slots that the call takes without a decision.
     """
 
     def __init__(
@@ -80,6 +83,8 @@ class Permit:
         self._counts: tuple[bytes, ...] = ()
         self._number = 0
         self._counted_at = 0
+        self._was_woken = bool(since)
+        self.guess = Guess(app)
 
     def counts(self) -> tuple[bytes, ...]:
         """Return the call's counts. The first use calls the `by` functions, so that a replay never does."""
@@ -91,11 +96,31 @@ class Permit:
             self._counts = (keys.call_count_key(self.spec.name, self._key),)
         return self._counts
 
-    def guards(self) -> dict[bytes, int] | None:
-        """Return the guards under which an effect may start without reading anything, if that is worth a try."""
-        if self.spec.limits or self.was_delayed:
+    def may_guess(self) -> bool:
+        """Return whether the call's counts are likely to have no record."""
+        needs_record = any(self._was_woken or self._app.limits[use.name].rate for use in self.spec.limits)
+        return not (needs_record or self.was_delayed)
+
+    def guessed_write(self) -> Steps[Write | None]:
+        """Return the write with which an effect may start without a decision, if that is worth a try."""
+        if self._number:  # A lookup came first.
+            yield from self.release()
+        if not self.may_guess():
             return None
-        return dict.fromkeys([self._pause_key, LIMITS + self.counts()[0]], 0)
+        write = Write(dict.fromkeys([self._pause_key, *(LIMITS + count for count in self.counts())], 0))
+        if not self.spec.limits:
+            return write
+        if not (yield from self.guess.choose(self.counts())):
+            return None
+        self._number = next(self._app.permits)  # Even a commit that raises may have been applied.
+        self._app.held_permits.add(self._number)
+        return combine([write, self.guess.write(self._number)])
+
+    def note_conflict(self) -> None:
+        """Note that the `guessed_write` was not applied."""
+        self._app.held_permits.discard(self._number)
+        self._number = 0
+        self.guess.forget(was_wrong=True)
 
     def taker(self, now: int, *, obeys_pause: bool = True) -> Decision:
         """Return the decision that takes the counts, or raises `Delayed`. Call `release` afterwards.
@@ -109,12 +134,11 @@ class Permit:
         number = next(app.permits)
 
         def take(reader: Reader, cache: dict[Any, Any]) -> Write:
-            rows = get_all(reader, [self._pause_key, *(LIMITS + key for key in wanted)])
-            if rows.pop(self._pause_key) and obeys_pause:
-                raise Delayed
             counts = LimitStates.of(app, reader, cache)
+            counts.load(wanted, self._pause_key)
+            if counts.rows[self._pause_key] and obeys_pause:
+                raise Delayed
             self._counted_at = counts.now
-            counts.add(rows)
             if blocker := counts.find_blocker(wanted, self._job, rank):
                 raise Delayed(blocker.key, blocker.retry_at())
             for count in counts.load(wanted):
@@ -158,6 +182,7 @@ class Permit:
         """Free the call's slots, if it holds any. After a storage error, the handle tries again later."""
         number, self._number = self._number, 0
         if not number:
+            self.guess.forget()
             return
         app, wanted = self._app, self.counts()
         app.held_permits.discard(number)
@@ -165,7 +190,10 @@ class Permit:
             app, lambda counts: counts.release(wanted, app.ctx.store.owner, number), SpaceClass.OUTCOME
         )
         try:
-            receipt = yield decision
+            quick = self.guess.release
+            receipt = quick and (quick.result or (yield quick.request))
+            if not isinstance(receipt, Receipt):
+                receipt = yield decision
         except BaseException as error:
             app.ctx.postponed[id(decision)] = decision
             if not isinstance(error, JournalError):
@@ -173,6 +201,8 @@ class Permit:
         else:
             if any(isinstance(row.record, JobRecord) for row in appended(receipt)):  # Jobs were woken.
                 app.on_change()
+        finally:
+            self.guess.forget()
 
     def releasing(self, steps: Steps[T]) -> Steps[T]:
         """Run `steps`, and then `release`."""
@@ -227,38 +257,22 @@ def free_slots_of_ended_calls(app: AppContext, reader: Reader, _: object) -> Wri
     """
     owner = app.ctx.store.owner
     call_limits = app.limits.keys() - {use.name for handler in app.handlers.values() for use in handler.limits}
-    held = [row.record.count for row in all_rows(reader, keys.HOLDERS + pack_u64(owner))]
+    own = [slot for slot in read_slots(reader).values() if slot.owner == owner and slot.permit not in app.held_permits]
     counts = LimitStates(reader, app.ctx.now(), app)
-    for count in counts.load(key for key in held if keys.split_count_key(key)[0] in call_limits):
-        for permit in set(count.holders.get(owner, ())) - app.held_permits:
-            counts.release([count.key], owner, permit)
+    _free_slots([slot for slot in own if keys.split_count_key(slot.count)[0] in call_limits], counts)
     return combine([Write(space_class=SpaceClass.OUTCOME), *counts.writes()])
 
 
 def free_slots_of_dead_owners(app: AppContext) -> Steps[None]:
     """Free the slots that dead or silent owners hold in limits."""
-    holders = yield Read(_read_holders)
-    for owner in sorted((yield Read(lambda _: dead_among(app.ctx.store, holders - {app.ctx.store.owner})))):
-        yield Decision(partial(_free_slots, app, owner, app.ctx.now()))
+    slots = (yield Read(read_slots)).values()
+    others = {slot.owner for slot in slots} - {app.ctx.store.owner}
+    dead = yield Read(lambda _: dead_among(app.ctx.store, others))
+    if abandoned := [slot for slot in slots if slot.owner in dead]:
+        yield changing_counts(app, partial(_free_slots, abandoned[:PAGE_RECORDS]))
 
 
-def _read_holders(reader: Reader) -> set[int]:
-    """Read the owners that hold slots. Each page of keys skips the remaining slots of its last owner."""
-    owners: set[int] = set()
-    start = keys.HOLDERS
-    while True:
-        (page,) = reader.locate([(start, prefix_end(keys.HOLDERS))], PAGE_RECORDS)
-        owners.update(int.from_bytes(key[1:9]) for key in page)
-        if len(page) < PAGE_RECORDS:
-            return owners
-        start = prefix_end(max(page)[:9])
-
-
-def _free_slots(app: AppContext, owner: int, now: int, reader: Reader, _: object) -> Write:
-    counts = LimitStates(reader, now, app)
-    held = counts.load(row.record.count for row in first_rows(reader, keys.HOLDERS + pack_u64(owner), PAGE_RECORDS))
-    for count in held:
-        count.holders.pop(owner, None)
-    for count in held:
-        counts.wake_waiters(count)
-    return combine(counts.writes())
+def _free_slots(slots: list[SlotRow], counts: LimitStates) -> None:
+    counts.load(slot.count for slot in slots)
+    for slot in slots:
+        counts.release([slot.count], slot.owner, slot.permit)

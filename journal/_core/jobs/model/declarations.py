@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
 from datetime import tzinfo
@@ -35,6 +36,24 @@ class LimitUse(msgspec.Struct, frozen=True):
 
     name: str
     by: Callable[[Any], Any] | None = None
+
+
+class LimitView(msgspec.Struct):
+    """What a process knows about the slots of a limit. It may be out of date.
+
+    Attributes:
+        read_at: When the slots were last read, in monotonic seconds.
+        taken: The keys of those that were in use then, and not in `chosen`.
+        needs_decision: Whether a free slot was not enough to start a call, for example because jobs were in line.
+        first_number: Where the search for a free slot starts. It is random, so that processes rarely choose the same.
+        chosen: By the key of a slot, the `Guess` of this process that holds it or is about to take it.
+    """
+
+    read_at: float = -math.inf
+    taken: set[bytes] = set()
+    needs_decision: bool = False
+    first_number: int = 0
+    chosen: dict[bytes, object] = {}
 
 
 class Debounce(msgspec.Struct, frozen=True):
@@ -112,6 +131,7 @@ class AppContext(msgspec.Struct, kw_only=True):
         dead_workers: The IDs of the listed workers that were dead or silent when the limits were last reviewed.
         permits: Numbers for the slots that this handle takes in limits.
         held_permits: Those of them that calls are holding, or are about to take.
+        limit_views: By the name of the limit.
     """
 
     ctx: Context
@@ -129,6 +149,7 @@ class AppContext(msgspec.Struct, kw_only=True):
     dead_workers: frozenset[int] = frozenset()
     permits: Iterator[int] = msgspec.field(default_factory=lambda: itertools.count(1))
     held_permits: set[int] = set()
+    limit_views: dict[str, LimitView] = {}
 
 
 def declaration(kind: str, name: str, is_keyed: bool) -> str:

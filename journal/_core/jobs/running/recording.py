@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
@@ -24,6 +24,9 @@ from journal._store import Conflict, Decision, Receipt, Row, Write, index_keys
 from journal._support.redaction import error_text, traceback_text
 
 T = TypeVar("T")
+
+_GUESSES_MAX: Final = 3
+"""How many slots an effect tries, which other processes may take first, before a decision chooses one."""
 
 
 class Update(msgspec.Struct, frozen=True, eq=False):
@@ -98,10 +101,16 @@ class Recorder:
 
     def commit_intent(self, update: Update, write: Write, permit: Permit) -> Steps[Receipt | Conflict]:
         """Commit an effect's intent with its call and its limits. Raise `Delayed` if it may not start now."""
-        yield from permit.release()  # that of the lookup before it
-        if guards := permit.guards():
-            result = yield from self.record_all([update], combine([write, Write(guards)]))
-            if isinstance(result, Receipt) or not result.failed(guards):
+        restored_at = self.ctx.store.restored_at
+        for _ in range(_GUESSES_MAX if permit.spec.limits else 1):
+            if (guess := (yield from permit.guessed_write())) is None:
+                break
+            result = yield from self.record_all([update], combine([write, guess]))
+            if isinstance(result, Conflict):
+                permit.note_conflict()
+            elif guess.rows:  # The call's record is the last of the write.
+                permit.guess.note_taken(self.calls[call_id(update.call)].position, restored_at)
+            if isinstance(result, Receipt) or not result.failed(guess.guards):
                 return result
         return (yield from self.record_all([update], write, permit.taker(write.records[-1].at)))
 

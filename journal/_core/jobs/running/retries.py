@@ -118,7 +118,8 @@ class AppCall(BaseCall[EffectCall], ABC):
         return self.permit.confirm()
 
     def commit_success(self, write: Write) -> Steps[Any]:
-        """Commit the outcome of a successful run."""
+        """Commit the outcome of a successful run. The release of its slots shares the commit, and fails alone."""
+        write.companion = self.permit.guess.release
         return (yield write)
 
     def look_up(self, request: Reconcile) -> Steps[Any]:

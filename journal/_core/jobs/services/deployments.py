@@ -9,7 +9,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from journal import _store as store
-from journal._core.jobs.limits.limits import LimitState, LimitStates
+from journal._core.jobs.limits.limits import LimitStates
 from journal._core.jobs.limits.pauses import read_pauses
 from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import AppContext, declares_effect, limit_declaration
@@ -28,10 +28,9 @@ def find_neglected(app: AppContext, start: bytes) -> Steps[tuple[list[bytes], by
     """
     span = max(start, keys.SATURATED), prefix_end(keys.SATURATED)
     rows = yield Read(lambda reader: list(islice(store.scan_valid(reader, *span), PAGE_RECORDS)), basis=set())
-    now, neglected = app.ctx.now(), []
-    for row in rows:
-        bounds = app.limits.get(keys.split_count_key(row.record.count)[0])
-        count = LimitState(row.record.count, row, bounds, now)
+    wanted, neglected = [row.record.count for row in rows], []
+    counts = yield Read(lambda reader: LimitStates(reader, app.ctx.now(), app).load(wanted), basis=set())
+    for row, count in zip(rows, counts, strict=True):
         wake_at = count.wake_at()
         is_late = wake_at is not None and wake_at < (row.record.check_at or store.TIME_MAX)
         if is_late or count.reservations or count.clock_error:
