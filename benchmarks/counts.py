@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from journal import App, Retry
+from journal._core.jobs.running import short_waits
 from journal._runtime import handle
 from journal._store import Conflict, Pending
 from journal.admin import Admin
@@ -280,7 +281,7 @@ def shared_limit(new_url: NewUrl, jobs: int = 512) -> Iterator[Count]:
     """Drain a backlog with four workers, whose effects share a limit that is never reached."""
     declare, _ = FEATURES["an effect with a concurrency limit"]
     commits = _drain_backlog(new_url(), declare, jobs, workers=4).count(handle.import_postgres("session").COMMIT)
-    yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2.5)
+    yield Count("Commits per limited effect, with 4 workers", commits / jobs, 2)
 
 
 def _lone_job(url: str, *, has_limit: bool) -> int:
@@ -296,6 +297,17 @@ def limit_with_room(new_url: NewUrl) -> Iterator[Count]:
     """Run one job with two effects, with and without a limit."""
     extra = _lone_job(new_url(), has_limit=True) - _lone_job(new_url(), has_limit=False)
     yield Count("Extra round trips of a job for a limit with room", extra, 3)
+
+
+def full_limit(new_url: NewUrl, jobs: int = 48) -> Iterator[Count]:
+    """Drain a backlog of jobs with two effects, under a limit that is always full. A slow machine may take its time."""
+    with mock.patch.object(short_waits, "WAIT_SECONDS", 60), contextlib.closing(App(new_url(), concurrency=16)) as app:
+        call = app.effect(name="call", limit=app.limit("provider", concurrency=4))(lambda _number: time.sleep(0.01))
+        work: Any = app.handler(name="work")(lambda _: [call(1), call(2)])
+        work.submit_all((str(number), number) for number in range(jobs))
+        if (completed := app.recover().completed) != jobs:
+            raise AssertionError(f"{completed} jobs have completed instead of {jobs}")
+        yield Count("Records per job under a full limit", app.journal.head() / jobs, 10)
 
 
 def payloads(new_url: NewUrl, jobs: int = 16, size: int = 1_000_000) -> Iterator[Count]:
@@ -529,6 +541,7 @@ MEASURES = (
     after_sleep,
     shared_limit,
     limit_with_room,
+    full_limit,
     idle_worker,
     busy_workers,
     payloads,

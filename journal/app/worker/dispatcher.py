@@ -19,6 +19,7 @@ from journal._core.jobs.model import reading
 from journal._core.jobs.model.declarations import POLL_SECONDS
 from journal._core.jobs.model.states import appended
 from journal._core.jobs.queue.claims import Result
+from journal._core.jobs.running import short_waits
 from journal._core.jobs.services import timers
 from journal._format.job_index import key_of
 from journal._format.records import JobRecord
@@ -68,6 +69,7 @@ class Dispatcher:
         self._services: Services | None = None
         self._endings: dict[Ended, Write | Decision] = {}
         self._batch_until = 0.0  # in monotonic seconds
+        self._unhindered_at = 0.0  # when the calls that wait for limits last kept no job from starting
         self._pid = os.getpid()
         self._thread = 0
         self._is_stopping = False
@@ -308,17 +310,34 @@ class Dispatcher:
             outcome = session.run(steps)
             for claim in outcome.claims:
                 runner = Runner(self._opener, session, claim, lambda: self._is_stopping, is_inline=slots.is_inline)
+                runner.execution.may_wait_in_process = slots.concurrency > 1
                 work = runner.run_async if runner.is_async else runner.run
                 slots.add(Task(session, claim.row.position, work, runner.is_async, runner))
         if outcome.claims:
             now = time.monotonic()
             self._batch_until = now + min((now - started) / 4, POLL_SECONDS)
+        self._make_room(services, has_claimed=bool(outcome.claims))
         self.note(outcome.changed)
         for (ended, write), result in zip(endings, outcome.endings, strict=True):
             self._after_ending(services, ended, write, result)
         for error in outcome.errors:
             self._report(error)
         return outcome.has_progressed
+
+    def _make_room(self, services: Services, *, has_claimed: bool) -> None:
+        """Suspend the jobs that wait in their slots for a limit, if they have kept other jobs from starting for too long.
+
+        The backlog of their own handler does not count while it advances, because it would only wait for the same limit.
+        """
+        waiting = [runner.execution for runner in self._slots.runners() if runner.execution.has_waited_in_process]
+        hindered = services.queue.ready_handlers() if waiting and not self._slots.free() else set()
+        if has_claimed:
+            hindered -= {execution.job.handler for execution in waiting}
+        if not hindered:
+            self._unhindered_at = time.monotonic()
+        elif time.monotonic() > self._unhindered_at + short_waits.WAIT_SECONDS:
+            for execution in waiting:
+                execution.may_wait_in_process = False
 
     def _after_ending(self, services: Services, ended: Ended, write: Write | Decision, result: Result) -> None:
         session, runner = ended.task.session, ended.task.runner

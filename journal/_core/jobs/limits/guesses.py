@@ -94,10 +94,13 @@ class Guess:
 
     def forget(self, *, was_wrong: bool = False) -> None:
         """Let other calls choose the slots."""
-        self.release = None
+        release, self.release = self.release, None
         while self.slots:
             count, slot = self.slots.popitem()
             view = self.view(count)
             if was_wrong:
                 view.read_at = -math.inf
+            elif release:
+                view.freed_at = self._app.ctx.monotonic()
             del view.chosen[slot]
+            view.wake_first()

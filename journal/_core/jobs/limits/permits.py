@@ -30,6 +30,8 @@ T = TypeVar("T")
 
 _JITTER_NS: Final = 100_000_000
 """How long after the time at which it was counted a call may start."""
+_OVERTAKEN_NS: Final = 250_000_000
+"""After this time, a call outside a job assumes that calls which wait in their processes take every free slot."""
 
 
 @dataclass(eq=False)
@@ -169,7 +171,12 @@ class Permit:
 
         def reserve(counts: LimitStates) -> None:
             (count,) = counts.load([key])
-            if count.has_waiters and self._job not in count.reservations and not counts.has_earlier_waiter(count, rank):
+            is_overtaken = count.free_slots() <= 0 and counts.now > self.since + _OVERTAKEN_NS
+            if (
+                (count.has_waiters or is_overtaken)
+                and self._job not in count.reservations
+                and not counts.has_earlier_waiter(count, rank)
+            ):
                 count.reserve(self._job)
 
         yield changing_counts(app, reserve)

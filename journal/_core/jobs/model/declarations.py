@@ -12,7 +12,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from journal._core.log.schemas import Schema
-from journal._core.requests import Context
+from journal._core.requests import Context, Sleeper
 from journal._format.records import JobRecord
 from journal._store import Row
 from recovery.retry import Retry
@@ -47,6 +47,8 @@ class LimitView(msgspec.Struct):
         needs_decision: Whether a free slot was not enough to start a call, for example because jobs were in line.
         first_number: Where the search for a free slot starts. It is random, so that processes rarely choose the same.
         chosen: By the key of a slot, the `Guess` of this process that holds it or is about to take it.
+        freed_at: When such a call last freed a slot, in monotonic seconds.
+        line: The calls that wait in this process for a slot.
     """
 
     read_at: float = -math.inf
@@ -54,6 +56,13 @@ class LimitView(msgspec.Struct):
     needs_decision: bool = False
     first_number: int = 0
     chosen: dict[bytes, object] = {}
+    freed_at: float = -math.inf
+    line: list[Sleeper] = []
+
+    def wake_first(self) -> None:
+        """Let the first call in `line` look for a slot."""
+        for first in self.line[:1]:
+            first.wake()
 
 
 class Debounce(msgspec.Struct, frozen=True):

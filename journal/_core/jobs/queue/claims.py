@@ -318,6 +318,14 @@ class Queue:
 
     # Choosing
 
+    def ready_handlers(self) -> set[str]:
+        """Return the handlers that seem to have a job which needs only a slot of this worker."""
+        ready = {
+            name for name, lanes in self._lanes.items() if any(lane.jobs or lane.has_more for lane in lanes.values())
+        }
+        now = self._app.ctx.now()
+        return ready - self._paused - {name for (name, _), until in self.blocked.items() if until > now}
+
     def _may_start(self, handler: HandlerSpec) -> bool:
         if handler.name in self._paused:
             return False

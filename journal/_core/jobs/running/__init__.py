@@ -7,7 +7,8 @@
     path         parks a job whose replay has left that path
     cancellation chooses the call that raises `Cancelled`
     recording    writes the record of a call; in a job, only while the claim is valid
-    blocking     the one way in which a call waits; the job is suspended once every branch is blocked
+    blocking     how a call waits; the job is suspended once every branch is blocked
+    short_waits  before that, keeps an effect in its process while a full limit frees slots quickly
     retries      counts attempts, tells how one has failed, and schedules the next
     base_call    what all calls of effects and steps share
     job_calls    what those calls share if a handler makes them

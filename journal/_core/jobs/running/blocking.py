@@ -1,4 +1,4 @@
-"""The one way in which a call waits: it blocks its branch, and the job is suspended once every branch is blocked."""
+"""How a call waits: it blocks its branch, and the job is suspended once every branch is blocked."""
 
 from __future__ import annotations
 

@@ -23,6 +23,7 @@ from journal._core.jobs.running.job_calls import CallInJob
 from journal._core.jobs.running.path import check_path, describe_call
 from journal._core.jobs.running.recording import Recorder, Update
 from journal._core.jobs.running.retries import AppCall, AttemptRefused, back_off, fail, retry_call
+from journal._core.jobs.running.short_waits import wait_for_slot
 from journal._core.log.restores import last_restore, may_have_lost
 from journal._core.requests import CallbackError, Reconcile, Steps, Suspended
 from journal._format.records import ACCEPTED, FAILED, UNCERTAIN, VIA_RUN, CallRecord, EffectEntry, RestoredRow
@@ -148,6 +149,7 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
     def _attempt(self, state: State | None) -> Steps[State | None]:
         """Let the effect protocol act once. Return the state to present, or `None` to go on at once."""
         execution, key = self.execution, self.call.encoded_key
+        has_chosen = self.restore is None and (yield from wait_for_slot(execution, self.open_call, self.permit))
         self._has_run, started_at = False, execution.ctx.now()
         try:
             return (yield from self.settle(state))
@@ -155,7 +157,8 @@ class EffectInJob(CallInJob[EffectCall], AppCall):
             yield from self.permit.release()
             if self.open_call.is_protected:
                 self._protect((yield self.call.read_state()))
-            yield from block_delayed(execution, self.open_call, self.spec, self.permit, delayed)
+            if not (has_chosen and delayed.count):  # Otherwise another process was faster.
+                yield from block_delayed(execution, self.open_call, self.spec, self.permit, delayed)
         except AttemptRefused:
             yield from self._report_failure()
             return self._after_last_attempt((yield self.call.read_state()), None)

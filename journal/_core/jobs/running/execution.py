@@ -85,6 +85,8 @@ class Execution:
         has_returned: Whether the handler's own function has returned.
         has_raised_cancelled: Whether a call has raised `Cancelled`.
         is_dry: Whether this is a trial, which ends at the first call that would write or run anything.
+        may_wait_in_process: Whether the worker lets an effect wait for a limit as in `short_waits`.
+        has_waited_in_process: Whether an effect has done so.
         on_suspend: Called when the execution starts to end. A branch may call it.
     """
 
@@ -126,6 +128,8 @@ class Execution:
         self.has_returned = False
         self.has_raised_cancelled = False
         self.is_dry = is_dry
+        self.may_wait_in_process = False
+        self.has_waited_in_process = False
         self.is_stopping = is_stopping
         self.on_suspend: Callable[[], None] = lambda: None
         self._has_ended = False

@@ -1,0 +1,57 @@
+"""Waiting in the process for a limit whose calls end quickly.
+
+A suspended job has to be woken, claimed and replayed while its slot in the limit stays empty. So an effect first waits in
+a line that only its process knows. Once any job is in the stored line, the calls here follow it and keep their places.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from journal._core.jobs.limits.limits import is_shared
+from journal._core.jobs.limits.permits import Permit
+from journal._core.jobs.model.declarations import POLL_SECONDS
+from journal._core.jobs.running.branches import OpenCall
+from journal._core.jobs.running.execution import Execution
+from journal._core.requests import Block, Steps
+
+WAIT_SECONDS: Final = 1.0
+"""How long the line of a process may stand still, or keep other jobs from starting, before its jobs are suspended."""
+_CONFIRM_SECONDS: Final = 0.25
+"""How soon a waiting call notices that another process has cancelled its job. Most waits end sooner, without a read."""
+
+
+def wait_for_slot(execution: Execution, open_call: OpenCall, permit: Permit) -> Steps[bool]:
+    """Wait until an effect has chosen a free slot. Return false if it should not wait here, or no longer."""
+    if not _may_wait(execution, open_call, permit):
+        return False
+    ctx, view = execution.ctx, permit.guess.view(permit.counts()[0])
+    # A call that has been here before has lost its slot to another process.
+    view.line.insert(0 if permit.since else len(view.line), open_call)
+    try:
+        permit.since = permit.since or ctx.now()
+        while execution.may_wait_in_process:
+            if view.line[0] is open_call:
+                has_slot = yield from permit.guess.choose(permit.counts())
+                if has_slot or view.needs_decision:
+                    return has_slot
+            if ctx.monotonic() > max(open_call.started_at, view.freed_at) + WAIT_SECONDS:
+                break
+            execution.has_waited_in_process = True
+            yield Block(open_call, POLL_SECONDS)
+            execution.check()
+            if ctx.monotonic() > execution.confirmed_at + _CONFIRM_SECONDS:
+                yield from execution.confirm_claim()
+        return False
+    finally:
+        view.line.remove(open_call)
+        view.wake_first()
+
+
+def _may_wait(execution: Execution, open_call: OpenCall, permit: Permit) -> bool:
+    """Return whether the call has one whole limit, and its wait would hold up no other limit, priority or branch."""
+    if len(permit.spec.limits) != 1 or not is_shared(permit.counts()[0]) or not permit.may_guess():
+        return False
+    is_alone = open_call.is_main and len(execution.replay.open_calls) == 1
+    has_priority = execution.handler.priority or execution.job.priority
+    return is_alone and open_call.can_block and not (open_call.is_protected or execution.job.counts or has_priority)
